@@ -1,8 +1,9 @@
 //! The encoding of a batch of proposals in the log.
 //!
-//! A call of a session may carry a hash of its request. These hashes follow the proposals, in version 2 of the batch, so the
-//! encoding of a proposal itself stays as it is in version 1. A batch without such hashes is written as version 1, which older
-//! releases can read. Likewise, version 3 adds the [results](crate::results) that sessions are to keep.
+//! A call made in a session may carry a hash of its request. These hashes follow the proposals, in version 2 of the
+//! batch, so the encoding of a proposal itself stays as it is in version 1. A batch without such hashes is written as
+//! version 1, which older releases can read. Likewise, version 3 adds the [results](crate::results) that sessions store
+//! for retries.
 
 use bytes::Bytes;
 use meshstore_api::model::{proposal::Batch, zero_copy};
@@ -10,7 +11,7 @@ use meshstore_store::codec::{self, DecodeError, Kind};
 
 use crate::results::CallResult;
 
-/// Hashes of requests, each with the position of its proposal in the batch.
+/// Request hashes, each with the position of its proposal in the batch.
 pub type Requests = Vec<(u32, u64)>;
 /// Results of calls, each with the position of its proposal in the batch, in ascending order.
 pub type Results = Vec<(u32, CallResult)>;
@@ -28,7 +29,7 @@ pub fn decode(sealed: &Bytes) -> Result<Batch, DecodeError> {
     decode_with_results(sealed).map(|(batch, _)| batch)
 }
 
-/// Like [`decode`], and also returns the results of its calls, which apply needs.
+/// Like [`decode`], but also returns the results of the batch's calls, which apply needs.
 pub fn decode_with_results(sealed: &Bytes) -> Result<(Batch, Results), DecodeError> {
     zero_copy::within(sealed, || {
         let envelope = codec::open(sealed, Kind::Batch, VERSION_WITH_RESULTS)?;

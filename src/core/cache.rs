@@ -12,10 +12,10 @@ use meshstore_api::model::{Key, ScopeId};
 use quick_cache::{Weighter, unsync};
 use xxhash_rust::xxh3::Xxh3DefaultBuilder;
 
-/// The memory of a result beyond its name and its reported size, in bytes.
+/// Memory overhead of a result, on top of its name and its reported size, in bytes.
 const OVERHEAD_BYTES: usize = 256;
 
-/// The results of one node. Clones share them.
+/// The result cache of one node. Clones share its contents.
 #[derive(Clone)]
 pub struct Cache {
     results: Arc<Mutex<Results>>,
@@ -54,7 +54,8 @@ impl Cache {
         Self { results: Arc::new(Mutex::new(results)), max_bytes }
     }
 
-    /// The part for the readers of one version of a scope. Readers with the same `version` must see the same pairs.
+    /// The part of the cache for readers of one version of a scope. Readers with the same `version` must see the same
+    /// pairs.
     #[doc(hidden)]
     pub fn of_version(&self, scope: ScopeId, version: u128) -> ScopeCache {
         ScopeCache { cache: self.clone(), scope, version }
@@ -71,13 +72,13 @@ impl ScopeCache {
         self.get_by_key(&self.scope.key(name.as_bytes()))
     }
 
-    /// Keeps a result that takes `bytes` of memory, unless that is more than half of the cache. It must be determined by its
-    /// name and the pairs of the scope.
+    /// Caches a result that takes `bytes` of memory, unless that is more than half of the cache. The result must be
+    /// determined by its name and the pairs of the scope.
     pub fn put<T: Any + Send + Sync>(&self, name: String, result: Arc<T>, bytes: usize) {
         self.put_by_key(&self.scope.key(name.as_bytes()), result, bytes);
     }
 
-    /// The size of the largest result that is kept.
+    /// The size of the largest result that is cached.
     #[doc(hidden)]
     pub fn max_result_bytes(&self) -> usize {
         self.cache.max_bytes / 2

@@ -43,7 +43,7 @@ pub enum Interest {
     Entries {
         /// The scope of the records.
         records: ScopeId,
-        /// The index: that of messages by sender, or by receiver. Changes are kept without other entries.
+        /// The index of messages by sender or by receiver. Retained changes have no entries of other indexes.
         index: u32,
         /// The beginning of the entry's key.
         prefix: Bytes,
@@ -56,7 +56,7 @@ impl Interest {
         Self::Prefix(scope.key(&[]))
     }
 
-    /// Whether it may include a record, judging by the key alone.
+    /// Whether this interest may include a record, judging by the key alone.
     pub fn may_include(&self, key: &Key) -> bool {
         match self {
             Self::Key(one) => one == key,
@@ -65,7 +65,7 @@ impl Interest {
         }
     }
 
-    /// The first key that it [may include](Self::may_include), and the key after the last.
+    /// The first key that this interest [may include](Self::may_include), and the key after the last.
     pub fn key_range(&self) -> (Bytes, Option<Bytes>) {
         let with_prefix = |prefix: &Key| (prefix.as_bytes().clone(), key::prefix_end(prefix.as_bytes()));
         match self {

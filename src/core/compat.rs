@@ -15,8 +15,8 @@ use crate::{
 };
 
 impl Cache {
-    /// The part for a reader of `revision`. `newest` is the scope's account at that revision or a later one. `None` if the scope
-    /// has changed since `revision`: its hash at that time is not known.
+    /// The part of the cache for a reader of `revision`. `newest` is the scope's account at that revision or a later
+    /// one. `None` if the scope has changed since `revision`: its hash at that time is not known.
     #[deprecated(note = "a `View` caches what is computed from a scope")]
     pub fn of(&self, scope: ScopeId, newest: Account, revision: u64) -> Option<ScopeCache> {
         (newest.last_revision <= revision).then(|| self.of_version(scope, newest.hash))

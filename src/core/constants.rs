@@ -10,13 +10,15 @@ pub const DELETES: usize = 4_096;
 pub const EXPIRIES: usize = 1_024;
 /// From feature level 19 on, an expiry that exceeds [`DELETES`] or [`REPLACED_BYTES`] may delete this many records.
 pub const LARGE_EXPIRY_RECORDS: usize = 1 << 18;
-/// Like [`LARGE_EXPIRY_RECORDS`], in bytes.
+/// The size limit that goes with [`LARGE_EXPIRY_RECORDS`], in bytes.
 pub const LARGE_EXPIRY_BYTES: usize = 256 << 20;
 /// `DropChanges` drops no further change after this many bytes.
 pub const DROPPED_CHANGES_BYTES: usize = 4 << 20;
-/// The highest revision that `RaiseRevision` can set. As many revisions above it are still exact in JSON.
+/// The highest revision that `RaiseRevision` can set. It leaves 2^52 more revisions that a JSON number can represent
+/// exactly.
 pub const RAISED_REVISION: u64 = 1 << 52;
-/// When an expiry must be split, the records to delete first are searched at most this many levels down.
+/// When an expiry must be split, the search for the records to delete first descends into the cascade at most this many
+/// times.
 pub const PART_HOPS: usize = 64;
 /// When an expiry is split, at most this many records are examined.
 pub const PART_RECORDS: usize = 16 * DELETES;
@@ -42,6 +44,6 @@ pub const KEY_OVERHEAD_BYTES: u64 = 64;
 pub const SESSIONS: usize = 10_000;
 /// Max outcomes that a session remembers.
 pub const SESSION_OUTCOMES: usize = 1_024;
-/// Of an outcome with more encoded bytes than this, a session remembers only revision and branch. If the call needs the rest, it
-/// is stored as a record.
+/// If an encoded outcome is larger than this, a session remembers only its revision and which branch ran. If the call
+/// needs the full results, they are stored as a record.
 pub const OUTCOME_BYTES: usize = 4_096;

@@ -1,8 +1,9 @@
 //! The pairs that the core derives from records, for lookups in the other direction: secondary index entries, unique entries,
 //! referrers, expiries and older versions.
 //!
-//! Older versions and referrers of a scope's records are in scopes with the same number. So they disappear with the scope. The
-//! expiries of its records, and their references to other scopes, stay behind as *orphans*, which readers skip.
+//! The older versions and the referrers of a scope's records are stored in scopes with the same number, so they are
+//! dropped with that scope. The expiries of its records, and their references to other scopes, remain as *orphans*,
+//! which readers skip.
 
 use std::borrow::Cow;
 
@@ -18,7 +19,8 @@ use crate::queue;
 /// The length of the marker that ends an [escaped](key::escape) part of a key.
 const END_MARKER_BYTES: usize = 2;
 
-/// A pair that is derived from a record. Those of two versions of a record can be compared before their keys are built.
+/// A pair that is derived from a record. The derived pairs of two versions of a record can be compared without building
+/// their keys.
 pub(crate) struct DerivedPair<'r> {
     position: Position<'r>,
     pub(crate) value: &'r [u8],
@@ -36,10 +38,10 @@ impl DerivedPair<'_> {
     pub(crate) fn key(&self, record_key: &Key) -> Bytes {
         match &self.position {
             Position::Entry { index, key } => {
-                joined(ScopeId::new(keyspace::ENTRIES, *index), key, record_key.as_bytes())
+                composite_key(ScopeId::new(keyspace::ENTRIES, *index), key, record_key.as_bytes())
             }
             Position::Referrer { target } => {
-                joined(referrers_scope(target.scope()), target.as_bytes(), record_key.as_bytes())
+                composite_key(referrers_scope(target.scope()), target.as_bytes(), record_key.as_bytes())
             }
             Position::Expiry { at_ms } => expiry(*at_ms, record_key),
         }
@@ -60,7 +62,7 @@ impl DerivedPair<'_> {
     }
 }
 
-/// All pairs derived from a record, except for unique entries, sorted. Of duplicates, the last one counts.
+/// All pairs derived from a record, except for unique entries, sorted. If there are duplicates, the last one wins.
 pub(crate) fn pairs(record: &Record) -> Vec<DerivedPair<'_>> {
     let mut pairs = Vec::with_capacity(record.entries.len() + record.references.len());
     for entry in record.entries.iter().filter(|entry| !entry.unique) {
@@ -98,7 +100,7 @@ pub(crate) fn referrers_scope(target: ScopeId) -> ScopeId {
 /// The scope of all expiries.
 pub(crate) const EXPIRY: ScopeId = ScopeId::new(keyspace::EXPIRY, keyspace::NO_SCOPE);
 
-fn joined(scope: ScopeId, first: &[u8], second: &[u8]) -> Bytes {
+fn composite_key(scope: ScopeId, first: &[u8], second: &[u8]) -> Bytes {
     // With exactly this capacity the buffer neither grows nor needs a second allocation to become `Bytes`. Escaping doubles each
     // zero.
     let zeros = first.iter().filter(|byte| **byte == 0).count();
@@ -126,7 +128,7 @@ pub(crate) fn expiry_prefix(at_ms: u64) -> Bytes {
     bytes.freeze()
 }
 
-/// Time and record of an expiry, from the key of its pair.
+/// Parses the key of an expiry pair into the expiry time and the record key.
 pub(crate) fn parse_expiry(pair_key: &Bytes) -> Option<(u64, Key)> {
     let (at, _) = pair_key.get(PREFIX_BYTES..)?.split_first_chunk::<8>()?;
     let record_key = Key::from_bytes(pair_key.slice(PREFIX_BYTES + 8..))?;
@@ -146,17 +148,18 @@ pub(crate) fn owner_scope(pair_key: &Bytes) -> Option<ScopeId> {
 
 /// The common prefix of all referrers of a record.
 pub(crate) fn referrers_prefix(target: &Key) -> Bytes {
-    joined(referrers_scope(target.scope()), target.as_bytes(), &[])
+    composite_key(referrers_scope(target.scope()), target.as_bytes(), &[])
 }
 
 /// The common prefix of all referrers of a scope's records.
 pub(crate) fn scope_referrers_prefix(target: ScopeId) -> Bytes {
-    let mut prefix = joined(referrers_scope(target), &target.prefix(), &[]);
+    let mut prefix = composite_key(referrers_scope(target), &target.prefix(), &[]);
     prefix.truncate(prefix.len() - END_MARKER_BYTES);
     prefix
 }
 
-/// The referencing record and the mode, from a referrer pair and the length of its prefix.
+/// Parses a referrer pair, whose key has a prefix of `prefix_bytes`, into the key of the referencing record and the
+/// mode.
 pub(crate) fn parse_referrer(pair_key: &Bytes, value: &[u8], prefix_bytes: usize) -> Option<(Key, ReferenceMode)> {
     let mode = match value {
         [0] => ReferenceMode::Cascade,

@@ -1,4 +1,4 @@
-//! Epochs: each restore or recovery begins one, at a revision above all that the lost cluster may have handed out.
+//! Epochs: each restore or recovery begins a new epoch, at a revision above any that the lost cluster may have issued.
 //!
 //! A backup cannot know what happened after it, or how often it was restored. So the first revision of an epoch comes from the
 //! wall clock, which advances faster than any cluster writes. A record of the skipped range lets reads and watches refuse its
@@ -15,10 +15,11 @@ use meshstore_api::{
 
 use crate::{View, constants::RAISED_REVISION};
 
-/// The scope with a record for each epoch. Its last change is the first revision of the current one.
+/// The scope with a record for each epoch. Its last change is at the first revision of the current epoch.
 pub const SCOPE: ScopeId = ScopeId::new(keyspace::EPOCHS, keyspace::NO_SCOPE);
 
-/// 2020-01-01, in milliseconds since 1970. Frozen, like the rate: together they order the epochs of all releases.
+/// 2020-01-01, in milliseconds since 1970. Frozen, like `REVISIONS_PER_MS`: together they order the epochs of all
+/// releases.
 const ORIGIN_MS: u64 = 1_577_836_800_000;
 /// Exceeds the write rate of any cluster. Revisions stay below [`RAISED_REVISION`], and so exact in JSON, until the year 2162.
 const REVISIONS_PER_MS: u64 = 1_000;
@@ -30,9 +31,10 @@ pub fn revision_at(wall_ms: u64) -> Option<u64> {
     wall_ms.checked_sub(ORIGIN_MS)?.checked_mul(REVISIONS_PER_MS).filter(|revision| *revision < RAISED_REVISION)
 }
 
-/// The first revision of an epoch that begins now. `used`: the highest revision that is known to have been handed out.
+/// The first revision of an epoch that begins now. `used` is the highest revision known to have been issued.
 pub fn first_revision(used: u64, wall_ms: u64) -> u64 {
-    // Not the higher of the two: an epoch that began ahead of the clock would be above the next one.
+    // Deliberately not the maximum of the two: an epoch that began ahead of the clock would have higher revisions than
+    // the next epoch.
     revision_at(wall_ms).filter(|revision| *revision > used).unwrap_or(used.saturating_add(JUMP_WITHOUT_CLOCK))
 }
 

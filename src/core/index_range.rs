@@ -1,11 +1,12 @@
 //! Guards on ranges of indexes, which detect phantoms without making unrelated writers conflict.
 //!
-//! The pairs of an index, of a unique index and of referrers have no revision, but each is derived from one record, its *owner*. If
-//! no owner of the pairs in a range was written since a revision, all of these pairs were there at that revision. If there are also
-//! as many as then, the range is unchanged. [`Compare::Unchanged`] checks that.
+//! The pairs of an index, of a unique index and of referrers have no revision, but each is derived from one record, its
+//! *owner*. If no owner of the pairs in a range was written since a revision, all of these pairs were there at that
+//! revision. If their number is also the same as at that revision, the range is unchanged. [`Compare::Unchanged`]
+//! checks that.
 //!
-//! `Reindex` adds pairs without writing their owner. Only the build of an index does that in these scopes, and no query uses an
-//! index before it is built. The indexes of mail are permanent scopes, and are guarded as a whole.
+//! `Reindex` adds pairs without writing their owner. In these scopes only an index build does that, and no query uses
+//! an index before it is built. The message indexes are permanent scopes, and are guarded as a whole.
 //!
 //! Members below the feature level [`INDEX_RANGES`](meshstore_api::model::features::INDEX_RANGES) treat such a guard as false, so
 //! until it is reached the guards are [widened](widen) before they are proposed.
@@ -20,12 +21,12 @@ use meshstore_api::model::{
 
 use crate::{derived, scope};
 
-/// Whether the ranges of a scope of derived pairs can be guarded.
+/// Whether a scope holds derived pairs and supports range guards.
 pub(crate) fn has_ranges(scope: ScopeId) -> bool {
     matches!(scope.keyspace, keyspace::ENTRIES | keyspace::UNIQUE | keyspace::REFERRERS) && !scope::is_permanent(scope)
 }
 
-/// The record from which a pair of such a scope is derived.
+/// The key of the record from which a pair is derived, for a scope that supports range guards.
 pub(crate) fn owner(pair_key: &[u8], value: &Bytes) -> Option<Key> {
     if key::scope_of(pair_key)?.keyspace == keyspace::UNIQUE {
         return derived::parse_unique_owner(value);
@@ -34,7 +35,7 @@ pub(crate) fn owner(pair_key: &[u8], value: &Bytes) -> Option<Key> {
     Key::from_bytes(Bytes::copy_from_slice(record_key))
 }
 
-/// Whether a range holds only marks of an index, which tell how the index may be used.
+/// Whether a range covers only the marks of an index: the entries that determine how queries may use it.
 pub(crate) fn holds_only_marks(start: &[u8], end: &[u8]) -> bool {
     let is_index = |scope: &ScopeId| scope.keyspace == keyspace::ENTRIES && has_ranges(*scope);
     let Some(scope) = key::scope_of(start).filter(is_index) else { return false };
@@ -54,7 +55,7 @@ pub fn widen(guards: &mut Vec<Compare>) {
     for guard in guards.extract_if(.., |guard| is_guard(guard)) {
         let Compare::Unchanged { start, end, since, .. } = guard else { continue };
         let whole = Compare::unchanged_since(start.scope(), since);
-        // An index of which only marks were read was considered for a query, but not used.
+        // If only its marks were read, the index was considered for a query but not used.
         if !holds_only_marks(start.as_bytes(), &end) && !widened.contains(&whole) {
             widened.push(whole);
         }

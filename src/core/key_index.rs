@@ -1,7 +1,8 @@
 //! A key index: the keys of a scope without their values, for index-only counts.
 //!
-//! It can begin only while its scope is empty, so it is either complete or absent. Overwriting a record does not change it. With
-//! the [history](crate::history)'s index of replacements it also tells which keys there were at an earlier revision.
+//! It can be created only while its scope is empty, so it is either complete or absent. Overwriting a record does not
+//! change it. Together with the [history](crate::history)'s index of replacements, it also shows which keys existed at
+//! an earlier revision.
 
 use std::collections::BTreeSet;
 
@@ -55,7 +56,8 @@ fn count_pairs(view: &View, scope: ScopeId, start: &[u8], end: Option<&[u8]>) ->
     Ok(count)
 }
 
-/// A key existed at a revision if its record of that time has been replaced since, or else if it was created by then.
+/// Counts the keys that existed at a revision: those whose record at that revision has since been replaced, and of the
+/// remaining current keys, those that had been created by then.
 fn count_past(present: &View, revision: u64, start: Key, end: Option<Key>) -> Result<u64> {
     let index = scope(start.scope());
     let newest = value(revision);
@@ -75,7 +77,7 @@ fn count_past(present: &View, revision: u64, start: Key, end: Option<Key>) -> Re
     Ok(count)
 }
 
-/// Visits pairs in order; their keys are without the scope.
+/// Visits pairs in order; their keys are passed without the scope prefix.
 fn visit_pairs(
     view: &View,
     scope: ScopeId,

@@ -1,7 +1,8 @@
 //! Commits that are too large for memory, and are read from disk change by change.
 //!
-//! Apply leaves the changes of such a revision in a temporary file, which the node keeps among its recent changes. Later they are
-//! read from the [histories](crate::history) of their scopes. A reader keeps only the key at which it continues.
+//! Apply leaves the changes of such a revision in a temporary file, which the node keeps among its recent changes.
+//! Later they are read from the [histories](crate::history) of their scopes. A reader holds only the key at which it
+//! resumes.
 
 use std::sync::Arc;
 
@@ -20,10 +21,10 @@ pub trait ChangedRecords {
     /// The revision.
     fn revision(&self) -> u64;
 
-    /// Visits the changes of the records with `start <= key < end`, in order, until `visit` returns false. `view` shows the
-    /// current revision.
+    /// Visits the changes of the records with `start <= key < end`, in order, until `visit` returns false. `view` must
+    /// be of the current revision.
     ///
-    /// Errors: `NoLongerCovered` if they were in a history that has dropped them.
+    /// Errors: `NoLongerCovered` if the changes were kept in a history that has since dropped them.
     fn scan(
         &self,
         view: &View,
@@ -80,13 +81,13 @@ pub struct LargeCommit {
 }
 
 impl LargeCommit {
-    /// A revision whose changes are in a spill, as [`LargeCommit::encode`] makes them, under the keys of their records.
+    /// A revision whose changes are in a spill, keyed by record key and encoded by [`LargeCommit::encode`].
     pub(crate) fn spilled(revision: u64, scopes: Vec<ScopeId>, spill: Spill) -> Self {
         Self { revision, scopes, spill: Some(Arc::new(spill)) }
     }
 
     /// A revision whose changes are in the histories of these scopes.
-    pub(crate) fn kept(revision: u64, scopes: Vec<ScopeId>) -> Self {
+    pub(crate) fn in_histories(revision: u64, scopes: Vec<ScopeId>) -> Self {
         Self { revision, scopes, spill: None }
     }
 

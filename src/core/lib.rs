@@ -6,13 +6,13 @@
 //! logical records, and [`Meta::state_hash`] proves it. The behavior of this module is frozen and pinned by
 //! its golden tests: today's log entries must replay under every later version.
 //!
-//! The path of a proposal: [`apply`] (advance log time, look up the session, check guards) → its `compare` → `operation`, on an
-//! `overlay` of pending writes → `constraints` (the checks that wait for the last operation) → `commit`. A refusal drops the
-//! overlay, so nothing has changed. An `Err` means that the node is broken; a refused proposal is an
-//! [`Outcome`](meshstore_api::model::Outcome).
+//! The path of a proposal: [`apply`] (advance log time, look up the session, check guards) → `compare` → `operation`,
+//! which writes to an `overlay` of pending writes → `constraints` (the checks deferred until after the last operation)
+//! → `commit`. A refusal drops the overlay, so nothing has changed. An `Err` means that the node is broken; a refused
+//! proposal is an [`Outcome`](meshstore_api::model::Outcome).
 //!
-//! A transaction writes each key at most once. Compares look at the state before it; unique entries, references and the limits of
-//! scopes are checked after its last operation.
+//! A transaction writes each key at most once. Its compares are evaluated against the state before it; unique entries,
+//! references and scope limits are checked after its last operation.
 //!
 //! Anything that can be decided before the log is left out on purpose. Validation of names, JSON, limits and permissions lives in
 //! the layers, so that followers only write bytes.

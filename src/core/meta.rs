@@ -26,9 +26,9 @@ pub struct Meta {
     pub revision: u64,
     /// Log time in milliseconds. It never goes back, and does not advance while there is no leader.
     pub log_time_ms: u64,
-    /// The highest number of any scope created so far. Numbers are never used again.
+    /// The highest number of any scope created so far. Numbers are never reused.
     pub last_scope: u32,
-    /// All scopes that were created, and permanent ones that hold something.
+    /// All scopes that were created, and the permanent ones that hold data.
     pub scopes: BTreeMap<ScopeId, Scope>,
     /// The number of references from records of one scope to records of another. A scope cannot be dropped while others refer to
     /// it.
@@ -109,7 +109,8 @@ impl Meta {
         scope::is_permanent(scope) || self.scopes.contains_key(&scope)
     }
 
-    /// The revision at which permissions last changed. Proposals name the one that they were decided on.
+    /// The revision at which permissions last changed. Each proposal carries the security revision against which it was
+    /// authorized.
     pub fn security_revision(&self) -> u64 {
         self.scopes
             .get(&ScopeId::new(keyspace::SECURITY, keyspace::NO_SCOPE))

@@ -1,10 +1,11 @@
 //! Queue indexes: indexes that are ordered by arrival, and counted.
 //!
-//! A layer cannot know the revision that its transaction will get, and a counter that it guards would make all senders race. So
-//! apply puts the revision of a record into the keys of its queue entries. The revision is that of the record's last write:
-//! `Reindex` moves a record from one queue index to another and keeps its position.
+//! A layer cannot know the revision that its transaction will get, and a guarded counter would make all senders
+//! conflict. So apply puts the revision of a record into the keys of its queue entries. The revision is that of the
+//! record's last write: `Reindex` moves a record from one queue index to another and keeps its position.
 //!
-//! Apply also counts the entries of each queue. A layer could not, since records are also deleted by cascades and expiry.
+//! Apply also counts the entries of each queue. A layer could not do that, since records are also deleted by cascades
+//! and expiry.
 
 use bytes::{BufMut, Bytes};
 use meshstore_api::model::{ScopeId, keyspace};
@@ -17,7 +18,7 @@ const ORDINAL_BYTES: usize = 4;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueLengths(Vec<IndexLength>);
 
-/// An index in which a queue has entries. They are kept in the order of their numbers.
+/// The number of entries that a queue has in one index. `QueueLengths` keeps these sorted by index number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct IndexLength {
     index: u32,

@@ -1,9 +1,10 @@
 //! The results of writes, kept so that a retry returns what the first attempt would have returned.
 //!
-//! An outcome has the results of operations, but not what the layer found when it decided: how many documents matched, or why
-//! an item of a batch was refused. So a proposal may carry a [`CallResult`], which apply appends to the outcome. A small outcome
-//! stays in its session, in memory. A larger one is stored as a record by the transaction itself, so the size of results does not
-//! affect the size of checkpoints. The leader deletes that record once the session has forgotten the call.
+//! An outcome has the results of operations, but not what the layer found while it prepared the transaction: how many
+//! documents matched, or why an item of a batch was refused. So a proposal may carry a [`CallResult`], which apply
+//! appends to the outcome. A small outcome stays in its session, in memory. A larger one is stored as a record by the
+//! transaction itself, so the size of results does not affect the size of checkpoints. The leader deletes that record
+//! once the session has forgotten the call.
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -15,17 +16,18 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{View, session::Sessions};
 
-/// The outcomes that are too large for their sessions.
+/// The scope of the outcomes that are too large to be kept in their sessions.
 pub const SCOPE: ScopeId = ScopeId::new(keyspace::RESULTS, keyspace::NO_SCOPE);
 
-/// Max records that one transaction of the leader deletes.
+/// Max records that one cleanup transaction of the leader deletes.
 const DELETION_RECORDS: usize = 1_024;
-/// It deletes no further record after this many bytes.
+/// A cleanup transaction deletes no further record after this many bytes.
 const DELETION_BYTES: usize = 16 << 20;
-/// When a write that found no space for its result is retried, in milliseconds.
+/// The retry-after for a write that is rejected because there is no space for its result, in milliseconds.
 const RETRY_AFTER_MS: u64 = 250;
 
-/// What a session keeps of a call in addition to its revision and branch. Frozen (kind `Batch`, version 3).
+/// What a session stores for a call, in addition to the revision and which branch ran. Frozen (kind `Batch`, version
+/// 3).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallResult {
     /// What the layer found, in the layer's own encoding.
@@ -35,7 +37,8 @@ pub struct CallResult {
 }
 
 impl CallResult {
-    /// Makes the results of a call's outcome from those of its operations.
+    /// Turns the results of a call's operations into the results of its outcome: clears them unless they are needed,
+    /// and appends `found`.
     pub fn attach(&self, session: u64, sequence: u64, results: &mut Vec<OperationResult>) {
         if !self.keeps_operations {
             results.clear();
@@ -84,7 +87,7 @@ fn position(session: u64, sequence: u64) -> Vec<u8> {
     [session.to_be_bytes(), sequence.to_be_bytes()].concat()
 }
 
-/// The results in the record of a call.
+/// Decodes the results that are stored in a call's record.
 pub(crate) fn decode(record: &Record) -> Result<Vec<OperationResult>, Fault> {
     codec::decode_payload(&record.value)
         .map_err(|error| Fault::damage(format!("the stored result of a write cannot be read: {error}")))
@@ -94,7 +97,7 @@ pub(crate) fn decode(record: &Record) -> Result<Vec<OperationResult>, Fault> {
 pub struct RememberedCalls(Vec<Vec<u8>>);
 
 impl RememberedCalls {
-    /// Lists them, in the order of their keys.
+    /// Lists these calls, in key order.
     pub fn of(sessions: &Sessions) -> Self {
         let mut positions = Vec::new();
         for (id, session) in sessions.all() {
@@ -105,8 +108,9 @@ impl RememberedCalls {
         Self(positions)
     }
 
-    /// The keys of the other records, as many as one transaction deletes. The view must not be newer than the sessions. Only the
-    /// gaps between the remembered calls are read, so large records that are still needed cost nothing.
+    /// The keys of the records whose calls are no longer remembered, up to the limits of one cleanup transaction. The
+    /// view must not be newer than the sessions. Only the gaps between the remembered calls are read, so large records
+    /// that are still needed cost nothing.
     pub fn forgotten(&self, view: &View) -> Result<Vec<Key>> {
         let mut keys = Vec::new();
         let mut bytes = 0;
@@ -131,8 +135,8 @@ impl RememberedCalls {
 pub struct Space {
     /// The size of all records.
     pub stored_bytes: u64,
-    /// From this size on, sessions that already have a stored result must wait. So one that never confirms its responses does not
-    /// hold up the others.
+    /// From this size on, sessions that already have a stored result must wait. This keeps a session that never
+    /// confirms its responses from blocking the others.
     pub soft_limit: u64,
     /// From this size on, all sessions wait.
     pub limit: u64,

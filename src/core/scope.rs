@@ -1,7 +1,7 @@
 //! Scopes and their accounts: number of keys, bytes, hash and last change.
 //!
-//! A dropped scope disappears at once, and its number is never used again. Its bytes are reclaimed later by each node on its own,
-//! so they do not count in the state hash.
+//! A dropped scope disappears at once, and its number is never reused. Its bytes are reclaimed later by each node on
+//! its own, so they do not count in the state hash.
 
 use std::cell::Cell;
 

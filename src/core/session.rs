@@ -6,9 +6,9 @@
 //!
 //! Outcomes that are too large to be kept in memory are in [`results`](crate::results).
 //!
-//! A call may carry a hash of its request, made by the node that serves it. If a sequence number is used again for another
-//! request, the call is refused. The hash is of the request and not of the transaction, because a layer that decides a repeated
-//! call again may produce a different transaction.
+//! A call may carry a hash of its request, made by the node that serves it. If a sequence number is used again for
+//! another request, the call is refused. The hash is of the request and not of the transaction, because a layer that
+//! handles a retry may produce a different transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -101,7 +101,7 @@ impl PartialEq for Sessions {
 
 impl Eq for Sessions {}
 
-/// What the sessions say about a call before it is executed.
+/// The result of looking up a call in its session, before it is executed.
 #[derive(Debug, PartialEq, Eq)]
 pub enum CallStatus {
     /// The call is new. Execute it, then call [`Sessions::record`].

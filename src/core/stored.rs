@@ -29,7 +29,7 @@ pub fn decode(key: &[u8], stored: &Bytes) -> Result<Record, Fault> {
     let payload = codec::open(stored, Kind::Record, 1).map_err(|error| damaged(key, error))?.payload;
     match Fields(payload).record(stored) {
         Some(record) => Ok(record),
-        // The codec says what is wrong.
+        // Falls back to the codec, which reports what is wrong.
         None => codec::decode_shared(Kind::Record, stored).map_err(|error| damaged(key, error)),
     }
 }
@@ -46,8 +46,8 @@ pub(crate) fn decode_without_entries(key: &[u8], mut stored: Bytes) -> Result<Re
     Ok(Record { value: stored, ..record })
 }
 
-/// The unread rest of an encoded record, for a reader that is much faster than the codec. The layout is frozen, and a test compares
-/// the two.
+/// A cursor over the unread bytes of an encoded record. It decodes much faster than the codec. The layout is frozen,
+/// and a test checks that both decoders agree.
 struct Fields<'p>(&'p [u8]);
 
 impl<'p> Fields<'p> {
@@ -70,7 +70,8 @@ impl<'p> Fields<'p> {
         self.0.is_empty().then_some(Record { value, entries, references, ..numbers })
     }
 
-    /// Where the value is in the payload, and the record without value and entries. `None` if it has references, or is malformed.
+    /// The byte range of the value in the payload, and the record without value and entries. `None` if the record has
+    /// references, or is malformed.
     fn record_without_references(mut self) -> Option<(Range<usize>, Record)> {
         let payload_bytes = self.0.len();
         let value_bytes = self.bytes()?.len();
@@ -86,7 +87,7 @@ impl<'p> Fields<'p> {
         (self.0 == [0]).then_some((value_end - value_bytes..value_end, record))
     }
 
-    /// The fields between the value and the entries, as a record that has nothing else.
+    /// Reads the numeric fields between the value and the entries into an otherwise empty record.
     fn numbers(&mut self) -> Option<Record> {
         Some(Record {
             value: Bytes::new(),
@@ -121,7 +122,7 @@ impl<'p> Fields<'p> {
         (byte <= 1).then_some(byte == 1)
     }
 
-    /// A variable-length integer: its first byte is the number, or says how wide it is.
+    /// A variable-length integer: its first byte is either the number itself or a tag for its width.
     fn number(&mut self) -> Option<u64> {
         match self.take()? {
             [small @ 0..=250] => Some(small.into()),

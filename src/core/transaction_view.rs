@@ -1,14 +1,15 @@
 //! The view of an interactive transaction: committed state, overlaid with its own writes, and its read set, which the commit
 //! validates (optimistic concurrency control).
 //!
-//! Reads are kept as compares that hold while nothing has changed: for a record the revision of its last write, and for a range,
-//! of records or [of an index](crate::index_range), their number and that none was written since. Where a range is too long for
-//! that, its whole scope must be unchanged. They are recorded below all layers, where the bytes are read. So whatever a layer
-//! does to serve a call, if the compares hold at the commit, the transaction would read the same then. That makes it
-//! serializable: no lost updates, no phantoms.
+//! Reads are recorded as compares that hold as long as nothing has changed. For a record, the compare checks the
+//! revision of its last write. For a range of records or [of an index](crate::index_range), it checks the number of
+//! pairs and that none was written since. If a range is too long for that, its whole scope must be unchanged. Reads are
+//! recorded below all layers, where the bytes are read. So whatever a layer does to serve a call, if the compares hold
+//! at the commit, the transaction would read the same then. That makes it serializable: no lost updates, no phantoms.
 //!
-//! The build progress of an index is not recorded, nor are the marks that it has. They only make the query plan more cautious,
-//! which is right whatever happens later. That an index has *no* marks is recorded, since a plan then reads narrower ranges.
+//! Reads of an index's build progress are not recorded, nor are reads that find marks in an index. Both only make the
+//! query plan more conservative, which stays correct whatever happens later. A read that finds *no* marks is recorded,
+//! since a plan then reads narrower ranges.
 //!
 //! A record that the transaction has written itself is not read from the committed state. But its version and creation time
 //! depend on the record that it replaces, so reading it counts as reading that one, too. A write alone counts as no read. That is
@@ -42,7 +43,7 @@ pub use self::{ReadLimits as Room, SharedReads as Noted, TransactionView as Show
 pub struct TransactionView {
     /// The committed view.
     pub ground: Arc<dyn Source>,
-    /// The pending writes, which must have been laid over `ground`.
+    /// The pending writes, which must have been staged or rebased on `ground`.
     pub pending: Arc<Pending>,
     /// The read set; `None` if reads need not be recorded.
     pub reads: Option<SharedReads>,
@@ -68,9 +69,9 @@ pub struct Reads {
 /// Ranges that were read.
 #[derive(Clone, Debug, Default)]
 struct Ranges {
-    /// For each range its start and number of pairs, by the key at its end.
+    /// The start and the number of pairs of each range, keyed by its end.
     by_end: BTreeMap<Bytes, (Key, u64)>,
-    /// The total number of pairs in the ranges of each scope. The commit has to look at each of them again.
+    /// The total number of pairs in the ranges of each scope. The commit has to check each of these pairs again.
     counts: BTreeMap<ScopeId, u64>,
     /// Approximate size of the resulting compares, in bytes.
     bytes: usize,
@@ -85,13 +86,13 @@ pub struct ReadLimits {
     pub bytes: usize,
 }
 
-/// Max bytes of a compare beyond its keys.
-const COMPARE_BYTES: usize = 32;
-/// Beyond this many bytes of ranges of indexes, further reads guard their whole index.
+/// Max size of a compare, excluding its keys, in bytes.
+const COMPARE_OVERHEAD_BYTES: usize = 32;
+/// Once the recorded index ranges take this many bytes, further reads guard their whole index.
 const INDEX_RANGE_BYTES: usize = 128 << 10;
 
 impl Reads {
-    /// No reads yet, with limits.
+    /// An empty read set with these limits.
     pub fn new(limits: ReadLimits) -> Self {
         Self { limits, ..Self::default() }
     }
@@ -101,9 +102,9 @@ impl Reads {
         self.bytes + self.record_ranges.bytes + self.index_ranges.bytes
     }
 
-    /// Notes the revision of a record's last write; 0 if there is no record.
+    /// Adds a record to the read set, with the revision of its last write; 0 if there is no record.
     pub fn note_record(&mut self, key: Key, revision: u64) {
-        let bytes = key.as_bytes().len() + COMPARE_BYTES;
+        let bytes = key.as_bytes().len() + COMPARE_OVERHEAD_BYTES;
         if self.records.insert(key, revision).is_none() {
             self.bytes += bytes;
         }
@@ -113,7 +114,7 @@ impl Reads {
         if !self.scopes.insert(scope) {
             return;
         }
-        self.bytes += COMPARE_BYTES;
+        self.bytes += COMPARE_OVERHEAD_BYTES;
         self.record_ranges.remove_scope(scope);
         self.index_ranges.remove_scope(scope);
     }
@@ -229,7 +230,7 @@ impl Ranges {
 }
 
 fn range_bytes(start: &Key, end: &Bytes) -> usize {
-    start.as_bytes().len() + end.len() + COMPARE_BYTES
+    start.as_bytes().len() + end.len() + COMPARE_OVERHEAD_BYTES
 }
 
 impl TransactionView {
@@ -237,7 +238,7 @@ impl TransactionView {
         self.reads.as_ref().map(|reads| reads.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Notes the read of a key and its result.
+    /// Adds the read of a key, with its result, to the read set.
     fn note(&self, pair_key: &[u8], found: Option<&Bytes>) -> Result<()> {
         let Some(mut reads) = self.reads().filter(|_| !is_index_progress(pair_key)) else { return Ok(()) };
         let key = Key::from_bytes(Bytes::copy_from_slice(pair_key));
@@ -252,7 +253,7 @@ impl TransactionView {
         check_limits(&mut reads)
     }
 
-    /// Notes the read of a range that had `count` pairs.
+    /// Adds the read of a range that had `count` pairs to the read set.
     fn note_range(&self, start: &[u8], end: Bytes, count: usize) -> Result<()> {
         let Some(mut reads) = self.reads().filter(|_| !is_index_progress(start)) else { return Ok(()) };
         let start = Key::from_bytes(Bytes::copy_from_slice(start));
@@ -275,7 +276,7 @@ fn check_limits(reads: &mut Reads) -> Result<()> {
     if reads.len() <= reads.limits.compares && reads.bytes() <= reads.limits.bytes {
         return Ok(());
     }
-    // The call fails, so it shows nothing that would have to be checked.
+    // The call fails and returns no data, so its reads need no validation.
     reads.clear();
     let ReadLimits { compares, bytes } = reads.limits;
     Err(Error::Refused(format!(
@@ -310,7 +311,7 @@ impl Source for TransactionView {
         if self.reads.is_none() {
             return Ok(found);
         }
-        // Records beyond the end of the result were not shown.
+        // If the limit was reached, records after the last one returned do not count as read.
         let read_end = found.last().filter(|_| found.len() >= limit).map(|(key, _)| Bytes::from(key::successor(key)));
         let end = read_end.or_else(|| end.map(Bytes::copy_from_slice)).or_else(|| end_of_scope(start));
         let end = end.ok_or_else(|| self.fault(Fault::bug("a range without an end was read")))?;

@@ -80,7 +80,7 @@ pub struct IndexEntry {
     pub payload: Bytes,
 }
 
-/// More entries than the history of a record can have: versions, and markers of deletions between them.
+/// An upper bound on the entries in a record's history: its versions, and the deletion markers between them.
 const MAX_HISTORY_ENTRIES: usize = 2 * crate::constants::HISTORY as usize + 2;
 
 /// The approximate ratio of a setting's decoded size to its stored size.
@@ -183,7 +183,7 @@ impl View {
         }
     }
 
-    /// The view by which permissions are decided: the current one if this view is historical, otherwise this one.
+    /// The view against which permissions are checked: the current one if this view is historical, otherwise this one.
     pub fn for_permissions(&self) -> &Self {
         self.source.present().unwrap_or(self)
     }
@@ -242,8 +242,8 @@ impl View {
         Ok(setting)
     }
 
-    /// Whether a scope has a pair in `start..end` (`None`: to its end). Like a [setting](View::setting), that is read again only after a
-    /// write to the scope.
+    /// Whether a scope has a pair in `start..end` (`None`: to its end). As with a [setting](View::setting), the result
+    /// is cached, and read again only after a write to the scope.
     #[doc(hidden)]
     pub fn has_any(&self, scope: ScopeId, start: &[u8], end: Option<&[u8]>) -> Result<bool> {
         let read = || Ok(!self.pairs(scope, start, end, 1)?.is_empty());
@@ -358,7 +358,7 @@ impl View {
         Ok(pairs.into_iter().map(decode).collect())
     }
 
-    /// The older versions of a record, as far as its scope keeps them, oldest first.
+    /// The older versions of a record that its scope retains, oldest first.
     pub fn versions(&self, key: &Key) -> Result<Vec<Version>> {
         let prefix = derived::history_prefix(key);
         let stored = self.source.range(&prefix, key::prefix_end(&prefix).as_deref(), MAX_HISTORY_ENTRIES)?;
@@ -373,7 +373,8 @@ impl View {
         Ok(versions)
     }
 
-    /// The first key of a scope that has [older versions](View::versions), after `after` if given. It may have no record.
+    /// The first key of a scope that has [older versions](View::versions), after `after` if given. The key may have no
+    /// current record.
     pub fn next_key_with_versions(&self, scope: ScopeId, after: Option<&Key>) -> Result<Option<Key>> {
         let common_prefix = derived::history_scope(scope).key(&[scope.keyspace]).as_bytes().clone();
         let start = after

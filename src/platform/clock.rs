@@ -1,4 +1,4 @@
-//! Time and random numbers. No other part of a node asks the machine for them.
+//! Time and random numbers. No other part of a node gets them directly from the operating system.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -10,9 +10,9 @@ pub trait Clock: Send + Sync + 'static {
     fn wall_ms(&self) -> u64;
     /// 128 random bits, for ids.
     fn random(&self) -> u128;
-    /// Time since some fixed moment. It never goes back, and continues while the machine is suspended, when leases expire and
-    /// leaders are replaced. Timers and tokio's `Instant` stop during that time. So use this clock to measure an age, or a time
-    /// that must not be exceeded; use the others only for waiting.
+    /// Time since some fixed moment. It never goes back, and it keeps running while the machine is suspended, since
+    /// leases expire and leaders are replaced during that time. Timers and tokio's `Instant` stop during a suspend. So
+    /// use this clock to measure an age or to enforce a deadline, and use timers only for waiting.
     fn monotonic(&self) -> Duration;
 }
 

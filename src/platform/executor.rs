@@ -1,6 +1,6 @@
-//! Background work as step functions. The log writer, the flusher, the merger and the compactor each are a [`Worker`], which does
-//! one limited step at a time and says when it wants the next. In production each worker has a thread, in the simulation a task.
-//! Both run [`drive`], so the same seed gives the same order of steps.
+//! Background work as step functions. The log writer, the flusher, the merger and the compactor are each a [`Worker`],
+//! which does one bounded step at a time and returns when the next is due. In production each worker has a thread, in
+//! the simulation a task. Both run [`drive`], so the same seed gives the same order of steps.
 
 use std::{cell::Cell, sync::Arc, thread, time::Duration};
 
@@ -10,7 +10,7 @@ use tokio::{
     sync::{Notify, oneshot},
 };
 
-/// When a worker wants its next step.
+/// When a worker's next step is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Immediately, because there is more to do.
@@ -25,7 +25,7 @@ pub enum Step {
 
 /// Background work. A fault ends the worker and stops the node.
 pub trait Worker: Send + 'static {
-    /// Does one limited piece of work. It may block on files, but not on other workers.
+    /// Does one bounded piece of work. It may block on files, but not on other workers.
     fn step(&mut self) -> Result<Step, Fault>;
 }
 
@@ -47,12 +47,12 @@ impl Signal {
 
 /// Runs workers.
 pub trait Executor: Send + Sync + 'static {
-    /// Starts a worker. The result tells when and how it ended.
+    /// Starts a worker. The returned receiver resolves with its result when it ends.
     fn start(&self, name: &'static str, worker: Box<dyn Worker>, signal: Signal) -> Running;
 }
 
-/// The end of a started worker: its result, or an error of the channel if the worker was torn down with its runtime or has
-/// panicked.
+/// Resolves when a started worker ends: with its result, or with a channel error if the worker was torn down with its
+/// runtime or has panicked.
 pub type Running = oneshot::Receiver<Result<(), Fault>>;
 
 /// Steps a worker until it is done.
@@ -105,7 +105,7 @@ impl Executor for Tasks {
 }
 
 /// Runs blocking work as a worker of its own and waits for its result: in a thread in production, in a task in the simulation.
-/// Errors: the fault of the work, or that it panicked.
+/// Errors: the fault that `work` returns, or a fault if it panicked.
 pub async fn run_blocking<T: Send + 'static>(
     executor: &dyn Executor,
     name: &'static str,

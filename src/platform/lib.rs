@@ -5,8 +5,8 @@
 //! production, files are files and workers are threads. In the simulation, files lose unsynced data in a crash, and workers are
 //! tasks of the simulated host.
 //!
-//! Nothing else in a node may ask the machine for time or random numbers, write files or open connections. Exceptions: sled opens
-//! its own files, and configuration, certificates, keys and the input of the command line are read as plain files.
+//! Nothing else in a node may read the system clock, generate random numbers, write files or open connections.
+//! Exceptions: sled opens its own files, and configuration, certificates, keys and CLI input are read as plain files.
 //! Secrets and nonces come straight from the kernel.
 
 pub mod compat;

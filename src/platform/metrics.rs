@@ -1,8 +1,8 @@
 //! Histograms of durations, and Prometheus' text format.
 //!
-//! Each component owns its [`Histogram`]s and records into them; the server reads them on request. Recording takes two relaxed
-//! atomic additions, no lock, and no further memory. The counters of a histogram are read one after the other, so a reading may
-//! miss the calls of that moment, but no others.
+//! Each component owns its [`Histogram`]s and records into them; the server reads them on request. Recording takes two
+//! relaxed atomic additions, no lock, and no further memory. The counters of a histogram are read one after the other,
+//! so a scrape may miss observations that are recorded concurrently, but no others.
 
 use std::{
     fmt::{Display, Write as _},
@@ -10,8 +10,8 @@ use std::{
     time::Duration,
 };
 
-/// The upper bounds of the buckets of all histograms, in microseconds. They range from a sync on a fast disk to a call that its
-/// client has given up long ago.
+/// The upper bounds of the buckets of all histograms, in microseconds. They range from a sync on a fast disk to a call
+/// whose client timed out long ago.
 const BOUNDS_US: [u64; 17] = [
     50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 20_000, 50_000, 100_000, 200_000, 500_000, 1_000_000, 2_000_000,
     5_000_000, 10_000_000,
@@ -56,8 +56,8 @@ impl Histogram {
     }
 }
 
-/// The start of an operation that is in progress, of which there is at most one at a time. It reveals operations that hang, since
-/// these cannot report it themselves.
+/// The start time of the operation in progress; at most one runs at a time. It reveals a hung operation, which cannot
+/// report that itself.
 #[derive(Debug, Default)]
 pub struct UnderWay(AtomicU64);
 
@@ -73,7 +73,7 @@ impl UnderWay {
         self.0.store(0, Relaxed);
     }
 
-    /// When it began, on the monotonic clock; `None` if nothing is in progress.
+    /// When the operation began, on the monotonic clock; `None` if nothing is in progress.
     pub fn since(&self) -> Option<Duration> {
         self.0.load(Relaxed).checked_sub(1).map(Duration::from_micros)
     }

@@ -1,7 +1,8 @@
 //! Deliberate bugs (mutation testing), with which the tests prove that they would find such bugs.
 //!
-//! They are compiled only with the feature `sabotage`, which tests have and no release. The environment variable `MESHSTORE_SABOTAGE`
-//! selects one. Without the feature, [`Bug::is_on`] is a constant `false`. `scripts/sabotage` shows that each bug is found.
+//! They are compiled only with the feature `sabotage`, which tests enable and releases never do. The environment
+//! variable `MESHSTORE_SABOTAGE` selects one. Without the feature, [`Bug::is_on`] is a constant `false`.
+//! `scripts/sabotage` shows that each bug is found.
 
 use std::{env, sync::LazyLock};
 
@@ -10,9 +11,9 @@ use std::{env, sync::LazyLock};
 pub enum Bug {
     /// Linearizable reads are served from local data, however old that is.
     StaleRead,
-    /// The leader does not ask a quorum whether it still leads.
+    /// The leader does not confirm its leadership with a quorum.
     NoReadIndex,
-    /// Reads under the leader's lease continue for a hundred times as long as it lasts.
+    /// Reads under the leader's lease continue for a hundred times the lease's duration.
     LongLease,
     /// The log reports entries as durable before writing them.
     AckBeforeSync,
@@ -30,21 +31,21 @@ pub enum Bug {
     DeadRangeKept,
     /// An acknowledgement is accepted whatever the state of its claim.
     ClaimNotChecked,
-    /// A process that joins under the name of another leaves that one's lease alive.
+    /// A process that joins under the name of another process does not revoke that process's lease.
     ReplacedLeaseKept,
-    /// A read of the past treats every scope as unchanged since then.
+    /// A historical read treats every scope as unchanged since its revision.
     PastNotUndone,
     /// A request to a peer times out although its bytes are still arriving.
     ProgressIgnored,
-    /// A leader that can neither commit nor apply does not hand over.
+    /// A leader that can neither commit nor apply does not transfer leadership.
     StalledLeaderStays,
     /// The log is retained for a lagging member, however little disk space is left.
     UnboundedLog,
     /// A node uses its own clock as the cluster time.
     OwnClockTrusted,
-    /// A publication is applied although the subscriptions have changed since it was decided.
+    /// A publication is applied although the subscriptions have changed since it was prepared.
     SubscribersNotGuarded,
-    /// A message that is claimed no longer holds up those with its ordering key.
+    /// A claimed message no longer blocks other messages with its ordering key.
     OrderKeyDropped,
     /// A message that waits for an earlier one with its ordering key is never unblocked.
     NeverUnblocked,

@@ -21,7 +21,7 @@ const MAX_RECORDS: usize = 256;
 /// The start and the end of some work, in wall time.
 pub type Period = Range<SystemTime>;
 
-/// The times of one stage, by log indexes.
+/// The timings of one stage, by range of log indexes.
 #[derive(Debug, Default)]
 pub struct Timeline(Mutex<VecDeque<(RangeInclusive<u64>, Period)>>);
 
@@ -44,7 +44,8 @@ impl Timeline {
         records.push_front((indexes, start..now()));
     }
 
-    /// When the newest entry with this index was processed; `None` if that has not ended, or its record was evicted.
+    /// When the newest entry with this index was processed; `None` if its processing has not finished, or its record
+    /// was evicted.
     pub fn of(&self, index: u64) -> Option<Period> {
         let records = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         records.iter().find(|(indexes, _)| indexes.contains(&index)).map(|(_, period)| period.clone())

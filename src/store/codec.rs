@@ -8,8 +8,8 @@
 //! that is frozen for that (kind, version), unless the module that writes it documents another layout. Decoding checks that every
 //! byte was consumed. A version newer than this release knows is refused with an error that says so, never skipped.
 //!
-//! The envelope and the numbers of the kinds never change. Neither does what is written into payloads: the numbers of keyspaces
-//! and enum variants.
+//! The envelope and the numbers of the kinds never change. Neither do the numbers of the keyspaces and enum variants
+//! that are written into payloads.
 
 use std::{cell::Cell, path::Path};
 
@@ -141,7 +141,7 @@ pub enum Kind {
     Presence = 90,
     /// The link reports of a node.
     LinkReports = 91,
-    /// The head of the topology while a change waits for its confirmation that is not the last change.
+    /// The head of the topology while a change other than the newest one awaits confirmation.
     PendingChanges = 92,
     /// A revision of the topology that a node could not apply.
     ApplyFailure = 93,
@@ -185,7 +185,7 @@ pub enum DecodeError {
 }
 
 impl DecodeError {
-    /// Makes this error a fault at an offset in a file: damage, unless a newer binary wrote the file.
+    /// Converts this error to a fault at an offset in a file: damage, unless a newer binary wrote the file.
     pub fn at(self, path: &Path, offset: u64) -> Fault {
         match self {
             Self::Newer { .. } => Fault::new(format!("{} at offset {offset}: {self}", path.display())),
@@ -301,7 +301,7 @@ pub fn encode_payload<T: Serialize>(value: &T) -> Vec<u8> {
     with_encoded(value, <[u8]>::to_vec)
 }
 
-/// The number of bytes that [`encode_payload`] would make of a value.
+/// The number of bytes that [`encode_payload`] would produce for a value.
 pub fn payload_len<T: Serialize>(value: &T) -> usize {
     with_encoded(value, <[u8]>::len)
 }
@@ -313,8 +313,8 @@ fn with_encoded<T: Serialize, A>(value: &T, consume: impl FnOnce(&[u8]) -> A) ->
     }
     let mut scratch = SCRATCH.take();
     scratch.clear();
-    // Encoding into memory fails only for types that cannot be encoded, such as a map of unknown length. No persisted type is
-    // one; a golden test of each proves it.
+    // Encoding into memory fails only for types that cannot be encoded, such as a map of unknown length. No persisted
+    // type is of that kind, as the golden test of each shows.
     let written = bincode::serde::encode_into_std_write(value, &mut scratch, bincode::config::standard());
     let result = consume(if written.is_ok() { &scratch } else { &[] });
     if scratch.capacity() <= SCRATCH_BYTES {
@@ -325,9 +325,9 @@ fn with_encoded<T: Serialize, A>(value: &T, consume: impl FnOnce(&[u8]) -> A) ->
 
 /// Decodes bincode without the envelope. Every byte must be consumed.
 pub fn decode_payload<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    // bincode allocates memory for a declared length before it checks that so many bytes follow. Without a limit, a few forged
-    // bytes could exhaust the memory. It counts a number by its full width, which is at most 16 times its encoded size, so no
-    // valid payload reaches the limit chosen here for its size.
+    // bincode allocates memory for a declared length before it checks that so many bytes follow. Without a limit, a few
+    // forged bytes could exhaust the memory. bincode counts a number by its full width, which is at most 16 times its
+    // encoded size, so no valid payload reaches the limit chosen here for its size.
     let config = bincode::config::standard();
     let decoded = match bytes.len() {
         0..0x1_0000 => bincode::serde::decode_from_slice(bytes, config.with_limit::<{ 16 << 16 }>()),

@@ -16,7 +16,8 @@ pub trait Audit: Send + Sync {
     /// Whether the key's scope still exists. Pairs of dropped scopes are garbage: merges and compaction skip them, and they must
     /// not be counted.
     fn is_live(&self, key: &[u8]) -> bool;
-    /// The expected totals of the scope with this key prefix; `None` if they are not known. They tell how much of the files is garbage.
+    /// The expected totals of the scope with this key prefix; `None` if they are not known. They are used to estimate
+    /// the garbage in the files.
     fn account(&self, _prefix: &[u8]) -> Option<ScopeAccount> {
         None
     }

@@ -23,12 +23,12 @@
 //! * After each [start](recovery::start) the files and the index are verified. Damage in a data file is a fault that names file
 //!   and offset; damage in the index only costs a rebuild in the background.
 //! * Runs, bases and maps may be [encrypted](encryption), and then so are the values of the index.
-//! * The first sync that fails stops the worker, and with it the node: after a failed sync, a later one that succeeds proves
-//!   nothing. A full disk is no such fault. Work that finds no space and has changed nothing is tried again later; a file whose
-//!   sync found no space is deleted and rewritten, never synced again.
+//! * The first sync that fails stops the worker, and with it the node: after a failed sync, a later one that succeeds
+//!   proves nothing. A full disk is no such fault. Work that runs out of space before it has changed anything is
+//!   retried later; a file whose sync failed for lack of space is deleted and rewritten, never synced again.
 //!
-//! Storage handles bytes, not records. It gets what it must know of records (the totals of each scope, dropped scopes) from an
-//! [`integrity::Auditor`]. sled is used in `index/sled` only, bincode in `codec.rs` only.
+//! Storage handles bytes, not records. It gets what it needs to know about records (the totals of each scope, dropped
+//! scopes) from an [`integrity::Auditor`]. sled is used in `index/sled` only, bincode in `codec.rs` only.
 
 mod checkpoint;
 pub mod codec;

@@ -5,7 +5,7 @@ use meshstore_api::error::Fault;
 
 use crate::index::engine::Pair;
 
-/// What a source has next.
+/// The next item of a source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
     Pair(Pair),
@@ -14,7 +14,7 @@ pub(crate) enum Next {
     Gap(Bytes),
 }
 
-/// What sources yield: pairs, or [`Next`] if they have gaps.
+/// The item type of a source: a pair, or [`Next`] if the source can have gaps.
 pub(crate) trait Head {
     fn key(&self) -> &Bytes;
     /// The pair; `None` for a gap.
@@ -49,13 +49,13 @@ impl Head for Next {
 /// Merges sorted sources, in each of which a key occurs once. Deletions are passed on, since only the caller knows whether older
 /// data lies below. Ends after an error.
 ///
-/// A source is not read ahead: after the last pair that the caller wants, a file would read a whole block in vain.
+/// A source is not read ahead: after the last pair that the caller wants, a file would read a whole block for nothing.
 pub(crate) struct Merge<S, H = Pair> {
     /// Newest first.
     sources: Vec<S>,
-    /// What the sources have next, in reverse order: the last one comes first.
+    /// The next item of each source, sorted in reverse merge order, so that the next item to yield is last.
     heads: Vec<SourceHead<H>>,
-    /// The sources whose head was taken, by their position.
+    /// The indexes of the sources whose head was consumed and must be read again.
     unread: Vec<usize>,
     /// Whether keys come in descending order.
     reverse: bool,

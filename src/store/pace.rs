@@ -1,7 +1,8 @@
 //! Throttles background work: a steady share of a core instead of bursts.
 //!
-//! All nodes of a cluster flush at about the same log position, so without pauses the work that follows a flush would slow down
-//! clients on all of them at once. So a worker pauses after each step, unless its result is awaited.
+//! All nodes of a cluster flush at about the same log position, so without pauses the work that follows a flush would
+//! slow down clients on all of them at once. So a worker pauses after each step, unless something is waiting for its
+//! result.
 
 use std::{
     sync::atomic::{AtomicI64, Ordering},
@@ -49,7 +50,8 @@ impl Pace {
     }
 }
 
-/// Slows the writer down to the pace of a compaction: it holds the bytes that may be written before the compactor's next step.
+/// Slows the writer down to the pace of a compaction. Holds the number of bytes that may still be written before the
+/// compactor's next step.
 pub(crate) struct Throttle(AtomicI64);
 
 impl Throttle {
@@ -65,7 +67,7 @@ impl Throttle {
         self.0.store(signed(bytes), Ordering::Relaxed);
     }
 
-    /// Allows this many bytes, minus what the writer has overdrawn.
+    /// Allows this many bytes, minus what the writer has written beyond its previous allowance.
     pub(crate) fn allow_more(&self, bytes: u64) {
         self.0.fetch_min(0, Ordering::Relaxed);
         self.0.fetch_add(signed(bytes), Ordering::Relaxed);

@@ -35,14 +35,15 @@ pub(crate) struct Shared {
     update_lock: Mutex<()>,
     pub(crate) last_writes: LastWrites,
     views: Mutex<OpenViews>,
-    /// Tables that were replaced. They stay here until no reader has them, so that the flusher is the one that frees them.
+    /// Tables that were replaced. They stay here until no reader holds them, so that the flusher frees them rather than
+    /// a reader.
     retired: Mutex<Vec<Arc<Tables>>>,
     /// The last rewrite that was requested.
     rewrite: Mutex<Rewrite>,
     /// Whether a flush was requested.
     pub(crate) flush_requested: AtomicBool,
     /// When the active memtable became active, and when it was first written to, on the monotonic clock.
-    pub(crate) ages: Mutex<Ages>,
+    pub(crate) ages: Mutex<MemtableAges>,
     /// Whether the disk is short of space, so that all space that can be freed is freed at once.
     pub(crate) short_of_space: AtomicBool,
     /// Whether the index is being verified or built.
@@ -57,7 +58,7 @@ pub(crate) struct Shared {
     pub(crate) compaction_bytes: AtomicU64,
     /// The free space that the store tries to leave on the disk, in bytes.
     pub(crate) min_free_bytes: AtomicU64,
-    /// Whether a compaction has to free the files that snapshots keep, or else the disk gets short of space.
+    /// Whether the disk will run short of space unless a compaction can free the files that snapshots pin.
     pub(crate) needs_pinned_space: AtomicBool,
     pub(crate) throttle: Throttle,
     pub(crate) flusher: Signal,
@@ -70,7 +71,7 @@ pub(crate) struct Shared {
 
 /// When the active memtable became active and when it was first written to, on the monotonic clock.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Ages {
+pub(crate) struct MemtableAges {
     pub(crate) active_since: Duration,
     pub(crate) written_since: Option<Duration>,
 }
@@ -92,7 +93,7 @@ impl Shared {
             retired: Mutex::default(),
             rewrite: Mutex::default(),
             flush_requested: AtomicBool::new(false),
-            ages: Mutex::new(Ages { active_since, written_since: None }),
+            ages: Mutex::new(MemtableAges { active_since, written_since: None }),
             short_of_space: AtomicBool::new(false),
             index_pending: AtomicBool::new(true),
             scrubbed_percent: AtomicU8::new(100),
@@ -199,7 +200,7 @@ impl Shared {
         Progress::Unfinished
     }
 
-    /// Ends the views that keep files which a compaction has replaced. [`Shared::release_unused`] then frees those.
+    /// Ends the views that pin files which a compaction has replaced. [`Shared::release_unused`] then frees the files.
     pub(crate) fn end_views_of_replaced_files(&self) {
         let keeps_garbage = |tables: &Tables| tables.files.newest_first().any(|file| file.guard.is_disposed());
         let mut unpinned: Vec<_> = std::iter::from_fn(|| self.views().end_oldest(keeps_garbage)).collect();
@@ -209,7 +210,8 @@ impl Shared {
         }
     }
 
-    /// Takes the pinned tables that no view needs, and those that cost too much, whose views are ended.
+    /// Unpins and returns the tables that no view needs. While the rest exceed the memory bound, also unpins the oldest
+    /// ones and ends their views.
     fn unpin(&self) -> Vec<Arc<Tables>> {
         let mut views = self.views();
         let mut unpinned = views.take_unused();

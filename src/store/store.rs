@@ -34,14 +34,14 @@ use crate::{
         view::{View, ViewError},
     },
     recovery::start::{OpenedFiles, is_small, start},
-    shared::{Ages, Shared},
+    shared::{MemtableAges, Shared},
     snapshot::{
         Snapshot,
         receive::{Built, Incoming, Received, Replaced},
     },
 };
 
-/// An empty memtable is frozen this many times later than one that holds data. That flush writes no data; it only moves the
+/// An empty memtable is frozen after this multiple of `flush_after`. That flush writes no data; it only moves the
 /// checkpoint forward so that the log can be purged.
 const EMPTY_AGE_FACTOR: u32 = 10;
 /// The writer pauses when this many frozen tables wait to be flushed, whatever their size.
@@ -57,7 +57,7 @@ const SUPERSEDED_DIVISOR: usize = 4;
 /// those writes are still in the log and would have to be replayed.
 const WRITTEN_FACTOR: usize = 4;
 
-/// An ordinary log entry is not spilled, however small the memtable is.
+/// The minimum memory budget of a log entry, so that an ordinary entry is not spilled however small the memtable is.
 const MIN_ENTRY_MEMORY_BYTES: usize = 8 << 20;
 /// Free space that spills leave on the disk, on top of its reserve.
 const SPILL_FLOOR_BYTES: u64 = 16 << 20;
@@ -87,13 +87,14 @@ pub struct Options {
     pub cache_bytes: u64,
     /// The memtable is frozen and flushed when it holds this many bytes.
     pub flush_bytes: usize,
-    /// The memtable is frozen and flushed when its first write is this long ago.
+    /// The memtable is frozen and flushed when this much time has passed since its first write.
     pub flush_after: Duration,
     /// How much may be kept in memory for open views, in bytes, on top of one memtable.
     pub undo_bytes: usize,
     /// Pairs that the merger writes to the index in one step. Smaller steps delay its readers less.
     pub merge_pairs: usize,
-    /// The runs are merged into the base once they, or the garbage, are a quarter of the live data, and larger than this, in bytes.
+    /// The runs are merged into the base once the runs or the garbage amount to a quarter of the live data, and either
+    /// the runs have this many bytes or the garbage has half as many.
     pub compact_bytes: u64,
     /// Runs are also joined when there are more of them than this.
     pub compact_runs: usize,
@@ -251,7 +252,7 @@ impl Store {
         let tables = self.0.tables.load();
         self.note_first_write(&tables.active);
         if self.0.throttle.spend(pairs.iter().map(pair_bytes).sum::<usize>() as u64) {
-            // It may be resting between two steps.
+            // The compactor may be pausing between two steps.
             self.0.compactor.raise();
         }
         for (key, value) in pairs {
@@ -325,7 +326,7 @@ impl Store {
         if tables.frozen.len() >= MAX_TABLES_FROZEN_BY_AGE {
             return false;
         }
-        let Ages { active_since, written_since } = *ages.lock().unwrap_or_else(PoisonError::into_inner);
+        let MemtableAges { active_since, written_since } = *ages.lock().unwrap_or_else(PoisonError::into_inner);
         let now = self.0.environment.clock.monotonic();
         match written_since {
             Some(since) => now.saturating_sub(since) >= options.flush_after,
@@ -333,19 +334,19 @@ impl Store {
         }
     }
 
-    /// Freezes the memtable, whose content with all before it is the state at `checkpoint`, and schedules its flush. Does not
-    /// wait for that.
+    /// Freezes the memtable and schedules its flush, without waiting for it. Together with all older data, the memtable
+    /// must hold the state at `checkpoint`.
     pub fn freeze(&self, checkpoint: Checkpoint) {
         self.0.flush_requested.store(false, Ordering::Release);
         let active_since = self.0.environment.clock.monotonic();
-        *self.0.ages.lock().unwrap_or_else(PoisonError::into_inner) = Ages { active_since, written_since: None };
+        *self.0.ages.lock().unwrap_or_else(PoisonError::into_inner) = MemtableAges { active_since, written_since: None };
         let tables = self.0.tables.load();
         let newest = match tables.frozen.first() {
             Some(frozen) => Some(frozen.checkpoint.position),
             None => self.0.files.set().checkpoint.as_ref().map(|checkpoint| checkpoint.position),
         };
         if tables.active.is_empty() && newest == Some(checkpoint.position) {
-            // Nothing has happened since.
+            // Nothing was applied since the last checkpoint.
             return;
         }
         self.0.update(|tables| {
@@ -408,7 +409,7 @@ impl Store {
     /// Rewrites all flushed data and rebuilds the index, in the background. A restart forgets the request.
     pub fn rewrite(&self) -> Rewrite {
         let revision = self.0.files.set().revision();
-        // The merger builds from the files that readers have, which must not be older.
+        // The merger builds the index from the published files, so they must not be older than `revision`.
         self.0.publish_files();
         let rewrite = Rewrite { first_number: self.0.files.new_number(), revision };
         *self.0.rewrite() = rewrite;
@@ -424,7 +425,7 @@ impl Store {
         rewrite.progress(&self.0.files)
     }
 
-    /// Open views before this revision block a rewrite; 0 if none does.
+    /// The revision below which open views block a rewrite; 0 if no view blocks it.
     pub fn views_holding_up(&self, rewrite: Rewrite) -> u64 {
         self.0.views().pinned_before(|tables| rewrite.is_blocked_by(&tables.files))
     }
@@ -444,16 +445,16 @@ impl Store {
         self.0.compaction_bytes.load(Ordering::Acquire)
     }
 
-    /// Tells the store how many bytes others need to stay free on its disk. To leave them, it compacts sooner and does without its
-    /// index on disk.
+    /// Sets how many bytes must stay free on the store's disk for other uses. To keep them free, the store compacts
+    /// sooner and drops its on-disk index.
     pub fn leave_free(&self, bytes: u64) {
         // Files grow in steps: by a run, and then by its copy in the index.
         let margin = (self.0.options.flush_bytes as u64).saturating_mul(2);
         self.0.min_free_bytes.store(bytes.saturating_add(margin), Ordering::Release);
     }
 
-    /// Tells the store whether the disk is short of space. While it is, the store frees what it can: it compacts after every
-    /// flush, does without its index on disk, and ends views that keep old files.
+    /// Tells the store whether the disk is short of space. While it is, the store frees what it can: it compacts after
+    /// every flush, drops its on-disk index, and ends views that pin old files.
     pub fn set_short_of_space(&self, short: bool) {
         if self.0.short_of_space.swap(short, Ordering::AcqRel) != short {
             self.0.wake_workers();

@@ -1,7 +1,8 @@
 //! Cascading deletes: deletes a record together with all records that reference it with `cascade`.
 //!
-//! All of them are found before anything is deleted. Cycles are allowed, and a `restrict` reference counts only if it comes from
-//! outside. A deletion of more records than the transaction may delete is refused.
+//! All of them are found before anything is deleted. Cycles are allowed, and a `restrict` reference counts only if it
+//! comes from a record that is not being deleted. A deletion of more records than the transaction may delete is
+//! refused.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -21,14 +22,14 @@ const MIN_PAGE: usize = 64;
 pub(crate) struct DeleteSet {
     /// The record and all records that cascade from it, breadth first.
     pub(crate) keys: Vec<Key>,
-    /// Whether these are more than one transaction may delete. Then `keys` is incomplete.
+    /// Whether the cascade has more records than one transaction may delete. If so, `keys` is incomplete.
     pub(crate) too_many: bool,
     /// Records that reference one of `keys` with `restrict`. At most one more than a transaction may delete is kept.
     restricting: BTreeSet<Key>,
 }
 
 impl DeleteSet {
-    /// Whether a `restrict` reference from outside prevents the deletion.
+    /// Whether a `restrict` reference from a record outside this set prevents the deletion.
     pub(crate) fn is_restricted(&self) -> bool {
         let deleted: BTreeSet<&Key> = self.keys.iter().collect();
         self.restricting.iter().any(|referrer| !deleted.contains(referrer))
@@ -85,8 +86,8 @@ impl<B: Base> Overlay<'_, B> {
                 match mode {
                     ReferenceMode::Cascade if seen.insert(referrer.clone()) => queue.push_back(referrer),
                     ReferenceMode::Cascade => {}
-                    // So many referrers cannot all be deleted, too, so those collected already suffice to refuse
-                    // the deletion.
+                    // There are already more restricting referrers than the transaction could delete, which is enough
+                    // to refuse the deletion.
                     ReferenceMode::Restrict if restricting.len() > self.max_deleted_records => {}
                     ReferenceMode::Restrict => {
                         restricting.insert(referrer);
@@ -128,9 +129,10 @@ impl<B: Base> Overlay<'_, B> {
         Ok(delete_set.keys.len() as u64)
     }
 
-    /// False if no record of a scope has a referrer. One search then serves all deletions in that scope.
+    /// False if no record of a scope has a referrer. The result is cached, so one lookup serves all deletions in that
+    /// scope.
     fn may_have_referrers(&mut self, scope: ScopeId) -> Result<bool, Fault> {
-        // Most transactions delete only one record, and would save nothing.
+        // Most transactions delete only one record, so the extra lookup would save nothing.
         if self.deleted_records == 0 {
             return Ok(true);
         }

@@ -1,4 +1,4 @@
-//! The end of a transaction: its changes to the state.
+//! Commits a transaction: turns its overlay into changes to the state.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -15,13 +15,13 @@ use crate::{
     scope::{self, Scope},
 };
 
-/// The changes of a transaction, separated from the overlay, which borrows the state to be changed.
+/// The changes of a transaction. They are moved out of the overlay, because it borrows the state that they must modify.
 pub(crate) struct Effect {
     pub(crate) pairs: Vec<(Bytes, Option<Bytes>)>,
-    /// If the transaction has spilled: all pairs, instead of `pairs`.
+    /// Holds all pairs, instead of `pairs`, if the transaction has spilled.
     pub(crate) spill: Option<Arc<Spill>>,
     pub(crate) commit: Commit,
-    /// If the transaction has spilled: the changes of records, of which `commit` has only an outline.
+    /// Holds the record changes if the transaction has spilled. `commit` then has only an outline of them.
     pub(crate) large_commit: Option<LargeCommit>,
     /// The memory of `pairs` and `commit`, in bytes.
     pub(crate) memory_bytes: usize,
@@ -38,7 +38,8 @@ impl<B: Base> Overlay<'_, B> {
         Ok(Effect { large_commit, ..self.into_effect() })
     }
 
-    /// If the transaction is too large to stay in memory, spills all of it, and its changes for watchers.
+    /// If the transaction is too large to stay in memory, spills all of its pairs, and writes its changes to a second
+    /// spill for watchers.
     fn spill_changes(&mut self) -> Result<Option<LargeCommit>, Fault> {
         /// Changes are written in batches of this size.
         const BATCH_BYTES: usize = 256 << 10;

@@ -64,7 +64,7 @@ impl<B: Base> Overlay<'_, B> {
         })
     }
 
-    /// Calls `read` with the record of a key, if there is one, and keeps the record for later compares and operations.
+    /// Calls `read` with the record of a key, if there is one, and caches the record for later compares and operations.
     fn inspect<T>(&mut self, key: &Key, read: impl FnOnce(&Record) -> T) -> Result<Option<T>, Fault> {
         if let Some(record) = self.compared_records.get(key) {
             return Ok(Some(read(record)));
@@ -87,7 +87,7 @@ impl<B: Base> Overlay<'_, B> {
         if count > UNCHANGED_KEYS {
             return Ok(scope.account.last_revision <= since);
         }
-        self.has_exactly(start, end, count, |key, value| Ok(stored::decode(key, value)?.mod_revision <= since))
+        self.range_matches(start, end, count, |key, value| Ok(stored::decode(key, value)?.mod_revision <= since))
     }
 
     /// Whether a range of an index still has `count` pairs, and none of their records was written after revision `since`. If the
@@ -100,7 +100,7 @@ impl<B: Base> Overlay<'_, B> {
         if scope.account.last_revision <= since || count > UNCHANGED_KEYS {
             return Ok(scope.account.last_revision <= since);
         }
-        self.has_exactly(start, end, count, |key, value| {
+        self.range_matches(start, end, count, |key, value| {
             // A referrer may outlive its record. The record's last write is then unknown.
             let owner = index_range::owner(key, value).map_or(Ok(None), |owner| self.record(&owner))?;
             Ok(owner.is_some_and(|owner| owner.mod_revision <= since))
@@ -108,7 +108,7 @@ impl<B: Base> Overlay<'_, B> {
     }
 
     /// Whether a range has `count` pairs, all of which satisfy `is_old`.
-    fn has_exactly(
+    fn range_matches(
         &self,
         start: &Key,
         end: &Bytes,

@@ -1,4 +1,5 @@
-//! The records that the compares of a transaction have read. Most are compared again or replaced, and are decoded only once.
+//! A cache of the records that a transaction's compares have read. Most of them are compared again or replaced, and the
+//! cache avoids decoding them twice.
 
 use hashbrown::HashTable;
 use meshstore_api::model::{Key, Record};
@@ -6,10 +7,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::scope;
 
-/// No further record is kept after this many bytes. That never changes what a transaction reads.
+/// No further record is cached after this many bytes. That never changes what a transaction reads.
 const MAX_BYTES: usize = 1 << 20;
 
-/// Records as they were before the transaction. One that is to be replaced is taken out, so none is ever outdated.
+/// Records as they were before the transaction. A record is removed from the cache before it is replaced, so none is
+/// ever stale.
 #[derive(Default)]
 pub(crate) struct ComparedRecords {
     records: HashTable<Box<ComparedRecord>>,
@@ -28,7 +30,7 @@ impl ComparedRecords {
         self.records.find(hash(key), |compared| compared.key == *key).map(|compared| &compared.record)
     }
 
-    /// Keeps a record that is not here yet, if there is memory for it.
+    /// Caches a record that is not cached yet, unless the cache is full.
     pub(crate) fn keep(&mut self, key: &Key, record: Record) {
         self.bytes += size_of::<ComparedRecord>() + scope::answer_bytes(key.as_bytes(), &record);
         if self.bytes <= MAX_BYTES {

@@ -18,8 +18,8 @@ impl<B: Base> Overlay<'_, B> {
                 return Err(Refusal::UniqueTaken { scope: index, entry: entry_key, owner }.into());
             }
         }
-        // A deletion has read all referrers of what it deleted, and deleted those that cascade. So a referrer can be left only if it
-        // restricts, or was written since.
+        // Each deletion has read all referrers of the records that it deleted, and has deleted the cascading ones. So a
+        // referrer can remain only if its mode is `restrict`, or if it was written after the deletion.
         let mut written = self.changed_records.values().filter_map(|change| change.new.as_ref());
         let may_dangle = self.has_seen_restrict || written.any(|record| !record.references.is_empty());
         if may_dangle {

@@ -1,19 +1,20 @@
-//! Expiry of records with a time to live (TTL). Leases end here, too: a lease is such a record, and what is attached to it
-//! references it with `cascade`.
+//! Expiry of records with a time to live (TTL). Leases end here, too: a lease is such a record, and the records
+//! attached to it reference it with `cascade`.
 //!
-//! A transaction of its own deletes the records that are due, before the proposal that advanced log time. It takes effect
+//! A separate transaction deletes the records that are due, before the proposal that advanced log time. It takes effect
 //! even if that proposal is refused.
 //!
 //! An expiry has no proposer, so it cannot be refused:
 //!
-//! * A record that a `restrict` reference holds is postponed by [`EXPIRY_PUT_OFF_MS`]. Readers see no change, and its
-//!   `mod_revision` stays.
-//! * If more records cascade than one transaction may delete, or larger ones, the expiry is split. The deepest records are deleted
-//!   first, and each part is a revision without dangling references. If no part can be deleted, the record is postponed.
+//! * If a `restrict` reference prevents the deletion of a record, its expiry is postponed by [`EXPIRY_PUT_OFF_MS`].
+//!   Readers see no change, and its `mod_revision` stays.
+//! * If the cascade exceeds the records or bytes that one transaction may delete, the expiry is split. The deepest
+//!   records are deleted first, and each part is a revision without dangling references. If no part can be deleted, the
+//!   record is postponed.
 //! * A record whose expiry is split gets a transaction to itself.
 //!
-//! The result includes when the next record is due, and that must never be too late. A replica that lost this value in a restart
-//! recomputes it and must arrive at the same expiries.
+//! The result includes the time at which the next record is due, which may be too early but never too late. A replica
+//! that lost this value in a restart recomputes it and must arrive at the same expiries.
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -39,15 +40,15 @@ use crate::{
 enum ExpiryResult {
     /// It was deleted.
     Deleted,
-    /// A `restrict` reference from outside holds it, or a record that would be deleted with it.
+    /// A `restrict` reference from outside the cascade points to it, or to a record that would be deleted with it.
     Restricted,
-    /// It remains due: this transaction can delete no more of it.
+    /// It remains due: this transaction can delete no more of its cascade.
     StillDue,
 }
 
 impl<B: Base> Overlay<'_, B> {
-    /// Deletes what is due at `log_time_ms`, as far as one transaction may. Returns when the next record is due; `None` if not
-    /// known or if none expires. Postponed records are not considered.
+    /// Deletes the records that are due at `log_time_ms`, up to the limits of one transaction. Returns when the next
+    /// record is due; `None` if not known or if none expires. Postponed records are not considered.
     pub(crate) fn expire(&mut self, log_time_ms: u64) -> Result<Option<u64>, Abort> {
         let mut restricted = Vec::new();
         let next = self.expire_due(log_time_ms, &mut restricted)?;
@@ -124,8 +125,8 @@ impl<B: Base> Overlay<'_, B> {
         Ok(true)
     }
 
-    /// Deletes a part of what cascades from a record, because all of it is too much for one transaction. The deepest records go
-    /// first, each with all that cascades from it. `candidates` is the beginning of the cascade, breadth first.
+    /// Deletes part of a cascade that is too large for one transaction. The deepest records go first, each with all
+    /// that cascades from it. `candidates` is the beginning of the cascade, breadth first.
     fn expire_in_part(&mut self, mut candidates: Vec<Key>) -> Result<ExpiryResult, Abort> {
         for _ in 0..PART_HOPS {
             let Some(deepest) = candidates.last() else { break };
@@ -173,7 +174,7 @@ impl<B: Base> Overlay<'_, B> {
         Ok(false)
     }
 
-    /// Postpones the expiry of a record that a reference holds. Readers see no change.
+    /// Postpones the expiry of a record whose deletion a `restrict` reference prevents. Readers see no change.
     fn postpone(&mut self, record_key: &Key, log_time_ms: u64) -> Result<(), Abort> {
         let Some(record) = self.take_record(record_key)? else { return Ok(()) };
         let expires_at_ms = Some(log_time_ms.saturating_add(EXPIRY_PUT_OFF_MS));

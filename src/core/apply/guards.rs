@@ -1,7 +1,8 @@
-//! Optimistic concurrency control: checks that what a proposal was based on has not changed.
+//! Optimistic concurrency control: checks that the state on which a proposal was based has not changed.
 //!
-//! The proposals of a log entry often have the same guards, such as that on the settings of their namespace. A guard on a record is
-//! not evaluated again if it held for the proposal before, and nothing in the record's scope has changed since.
+//! The proposals of a log entry often have the same guards, such as the guard on their namespace's settings. A guard on
+//! a record is not evaluated again if it held for the previous proposal, and nothing in the record's scope has changed
+//! since.
 
 use meshstore_api::{
     error::Fault,
@@ -31,7 +32,7 @@ impl<B: Base> Overlay<'_, B> {
         }
         for (position, compare) in guards.compares.iter().enumerate() {
             let still_holds =
-                held.compares.get(position) == Some(compare) && self.is_same_since(compare, held.revision);
+                held.compares.get(position) == Some(compare) && self.is_unchanged_since(compare, held.revision);
             if !still_holds && !self.holds(compare)? {
                 return Ok(false);
             }
@@ -40,8 +41,8 @@ impl<B: Base> Overlay<'_, B> {
     }
 
     /// Whether a compare is certain to have the result that it had at a revision.
-    fn is_same_since(&self, compare: &Compare, revision: u64) -> bool {
-        // `last_revision` advances with every change that readers can see, and these compares look at nothing else.
+    fn is_unchanged_since(&self, compare: &Compare, revision: u64) -> bool {
+        // `last_revision` advances with every change that readers can see, and these compares depend on nothing else.
         let (Compare::Exists { key, .. } | Compare::Number { key, .. } | Compare::Value { key, .. }) = compare else {
             return false;
         };

@@ -21,7 +21,8 @@ use crate::{
 };
 
 impl<B: Base> Overlay<'_, B> {
-    /// Records what readers see of this transaction. To be called once, after its last operation.
+    /// Adds the visible changes of this transaction to the histories of their scopes. To be called once, after its last
+    /// operation.
     pub(crate) fn record_changes(&mut self, principal: &str) -> Result<(), Fault> {
         self.for_each_change(Self::keeps_changes, |overlay, key, change| {
             if let Some(old) = &change.old {
@@ -87,7 +88,8 @@ impl<B: Base> Overlay<'_, B> {
     }
 }
 
-/// Removes the entries of user-defined indexes. They can be larger than the value, and reads of the past do not use them.
+/// Removes the entries of user-defined indexes. They can be larger than the value, and historical reads do not use
+/// them.
 pub(super) fn without_user_indexes(mut record: Record) -> Record {
     record.entries.retain(|entry| entry.scope < keyspace::FIRST_DYNAMIC_SCOPE);
     record

@@ -61,14 +61,14 @@ pub struct Applied {
 /// The result of applying a batch in bounded memory.
 #[derive(Debug)]
 pub struct BoundedApplied {
-    /// Outcomes and commits. Of a large commit there is only an outline: the dropped scopes, and the written records without the
-    /// old ones.
+    /// Outcomes and commits. A large commit appears here only in outline: its dropped scopes, and its written records
+    /// without their previous versions.
     pub applied: Applied,
     /// The commits that did not fit into memory, in order of revision.
     pub large_commits: Vec<LargeCommit>,
 }
 
-/// What a batch has done so far.
+/// The state that accumulates while a batch is applied.
 struct BatchProgress<'a> {
     commits: Vec<Commit>,
     large_commits: Vec<LargeCommit>,
@@ -87,7 +87,7 @@ impl State {
         &self.meta
     }
 
-    /// When the next record expires, if any does. By then a leader should let log time advance.
+    /// When the next record expires, if any does. The leader should advance log time by then.
     pub fn next_expiry_ms(&mut self, base: &impl Base) -> Result<Option<u64>, Fault> {
         if self.next_expiry_ms.is_none() && self.has_expiries() {
             let first = base.range(&derived::EXPIRY.prefix(), None, 1)?;
@@ -101,7 +101,7 @@ impl State {
         self.apply_with_results(base, batch, &[])
     }
 
-    /// Like [`State::apply`], for a log entry whose calls may have results that their sessions keep.
+    /// Like [`State::apply`], for a log entry whose calls may carry results to be stored in their sessions.
     #[doc(hidden)]
     pub fn apply_with_results(
         &mut self,
@@ -112,7 +112,8 @@ impl State {
         Ok(self.apply_batch(base, batch, results, None)?.applied)
     }
 
-    /// Like [`State::apply_with_results`], with the same outcomes and state. What exceeds the bound is kept in temporary files.
+    /// Like [`State::apply_with_results`], with the same outcomes and state. Data that exceeds the bound is spilled to
+    /// temporary files.
     #[doc(hidden)]
     pub fn apply_bounded(
         &mut self,
@@ -167,7 +168,7 @@ impl State {
         if !self.has_expiries() || self.next_expiry_ms.is_some_and(|next| next > now_ms) {
             return Ok(());
         }
-        let mut overlay = Overlay::new(&self.meta, &*base, batch.wall_ms).within(progress.memory.as_ref());
+        let mut overlay = Overlay::new(&self.meta, &*base, batch.wall_ms).with_memory(progress.memory.as_ref());
         let next = match overlay.expire(now_ms) {
             Ok(next) => next,
             Err(Abort::Fault(fault)) => return Err(fault),
@@ -238,7 +239,7 @@ impl State {
         result: Option<&CallResult>,
         progress: &mut BatchProgress<'a>,
     ) -> Result<Outcome, Fault> {
-        let mut overlay = Overlay::new(&self.meta, &*base, batch.wall_ms).within(progress.memory.as_ref());
+        let mut overlay = Overlay::new(&self.meta, &*base, batch.wall_ms).with_memory(progress.memory.as_ref());
         if !overlay.guards_hold(&proposal.guards, progress.held_guards)? {
             return Ok(Outcome::Raced);
         }
@@ -295,7 +296,7 @@ impl State {
         Ok(())
     }
 
-    /// A new expiry may be earlier than the next one known so far.
+    /// Lowers `next_expiry_ms` if the pair is a new expiry that is due earlier.
     fn note_expiry(&mut self, (pair_key, value): &Pair) {
         if value.is_some() && key::scope_of(pair_key) == Some(derived::EXPIRY) {
             let at_ms = derived::parse_expiry(pair_key).map(|(at_ms, _)| at_ms);

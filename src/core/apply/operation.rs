@@ -172,7 +172,7 @@ impl<B: Base> Overlay<'_, B> {
         let mut total = 0;
         let mut from = self.is_live(start.scope()).then(|| start.as_bytes().to_vec());
         let mut page_size = FIRST_PAGE;
-        // `delete` refuses the record that exceeds the limit, so this ends there at the latest.
+        // The loop is bounded: `delete` refuses the first record that exceeds the transaction's limit.
         while let Some(start) = from {
             let page = self.pairs_in(&start, Some(end), page_size)?;
             from = page.get(page_size - 1).map(|(last, _)| key::successor(last));

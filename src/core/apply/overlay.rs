@@ -25,12 +25,13 @@ use crate::{
     stored,
 };
 
-/// The most pairs that are read from the base at once, where there may be many or large ones.
-const PAGE: usize = 64;
+/// Max pairs that are read from the base at once, in ranges that may hold many or large pairs.
+const MAX_PAGE: usize = 64;
 /// A scan begins with a page of this many pairs. Pages grow while they have fewer than [`PAGE_BYTES`], and shrink beyond that.
 pub(crate) const FIRST_PAGE: usize = 8;
 const PAGE_BYTES: usize = 512 << 10;
-/// The memory of a [`RecordChange`], excluding its key and old record, here and later among the changes that watchers read.
+/// Memory overhead of a [`RecordChange`], excluding its key and old record. It covers the overlay and, later, the
+/// change stream that watchers read.
 const CHANGE_OVERHEAD_BYTES: usize = 640;
 
 /// Why a transaction stops early.
@@ -57,9 +58,10 @@ impl From<Refusal> for Abort {
 /// A record that the transaction has written or deleted.
 #[derive(Clone, Debug)]
 pub(crate) struct RecordChange {
-    /// Before the transaction. Once that has spilled, only [`Overlay::for_each_change`] knows it.
+    /// The record before the transaction. A spill clears it; [`Overlay::for_each_change`] then reads it from the base
+    /// again.
     pub(crate) old: Option<Record>,
-    /// After the transaction.
+    /// The record after the transaction.
     pub(crate) new: Option<Record>,
     /// Whether readers see a change. `Reindex` and a postponed expiry make a revision, but no event and no new `mod_revision`.
     pub(crate) visible: bool,
@@ -99,7 +101,7 @@ pub(crate) struct Overlay<'a, B> {
     pub(super) compared_records: ComparedRecords,
     /// The queues whose lengths have changed, by their escaped names.
     pub(super) counted_queues: BTreeMap<Vec<u8>, Box<CountedQueue>>,
-    /// For the scopes where it is known: whether any of their records may have a referrer.
+    /// Caches, per scope, whether any of its records may have a referrer.
     pub(super) referenced_scopes: BTreeMap<ScopeId, bool>,
     /// `None` if the transaction never spills.
     pub(crate) memory: Option<&'a EntryMemory<'a>>,
@@ -113,7 +115,8 @@ pub(crate) struct Overlay<'a, B> {
     pub(crate) displaced: Vec<DisplacedEntry>,
     pub(crate) deleted_records: usize,
     pub(crate) max_deleted_records: usize,
-    /// Whether a `restrict` reference to a deleted record was seen. Its owner must be deleted, too, before the transaction ends.
+    /// Whether a `restrict` reference to a deleted record was seen. The referrer must be deleted, too, before the
+    /// transaction ends.
     pub(crate) has_seen_restrict: bool,
     /// Bytes of replaced and deleted records.
     pub(crate) replaced_bytes: usize,
@@ -153,8 +156,8 @@ impl<'a, B: Base> Overlay<'a, B> {
         }
     }
 
-    /// Lets the transaction spill what exceeds the memory of its log entry.
-    pub(crate) fn within(self, memory: Option<&'a EntryMemory<'a>>) -> Self {
+    /// Lets the transaction spill when it exceeds the memory budget of its log entry.
+    pub(crate) fn with_memory(self, memory: Option<&'a EntryMemory<'a>>) -> Self {
         Self { memory, ..self }
     }
 
@@ -162,7 +165,7 @@ impl<'a, B: Base> Overlay<'a, B> {
         self.pairs.memory_bytes + self.change_bytes
     }
 
-    /// Spills if the transaction has outgrown its memory.
+    /// Spills if the transaction has exceeded its memory budget.
     pub(crate) fn spill_if_large(&mut self) -> Result<(), Fault> {
         if self.memory.is_some_and(|memory| self.memory_bytes() > memory.working_bytes()) {
             self.spill()?;
@@ -196,12 +199,12 @@ impl<'a, B: Base> Overlay<'a, B> {
     /// The keys of the next few records in `start..end` that the transaction has written or deleted, in order.
     pub(crate) fn next_changed(&self, start: &[u8], end: &[u8]) -> Result<Vec<Key>, Fault> {
         let in_memory = self.pairs.in_memory.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end)));
-        let mut keys: Vec<Bytes> = in_memory.take(PAGE).map(|(key, _)| key.clone()).collect();
-        for pair in self.pairs.spill.iter().flat_map(|spill| spill.range(start, Some(end), false)).take(PAGE) {
+        let mut keys: Vec<Bytes> = in_memory.take(MAX_PAGE).map(|(key, _)| key.clone()).collect();
+        for pair in self.pairs.spill.iter().flat_map(|spill| spill.range(start, Some(end), false)).take(MAX_PAGE) {
             keys.push(Bytes::copy_from_slice(&pair?.0));
         }
         keys.sort_unstable();
-        keys.truncate(PAGE);
+        keys.truncate(MAX_PAGE);
         keys.into_iter().map(record_key_of).collect()
     }
 
@@ -214,7 +217,7 @@ impl<'a, B: Base> Overlay<'a, B> {
         let mut start = vec![keyspace::FIRST_RECORD];
         loop {
             let keys = self.next_changed(&start, &[keyspace::LAST_RECORD + 1])?;
-            let next = keys.get(PAGE - 1).map(|last| key::successor(last.as_bytes()));
+            let next = keys.get(MAX_PAGE - 1).map(|last| key::successor(last.as_bytes()));
             keys.into_iter().try_for_each(|record_key| visit(self, record_key))?;
             let Some(next) = next else { return Ok(()) };
             start = next;
@@ -343,7 +346,7 @@ impl<'a, B: Base> Overlay<'a, B> {
 
     fn stored_record(&self, record_key: &Key) -> Result<Option<Bytes>, Fault> {
         let scope = record_key.scope();
-        // The spilled records that still exist are in `changed_records`, where callers have looked.
+        // The spilled records that still exist are in `changed_records`, which callers have already checked.
         if is_record_keyspace(scope.keyspace) && self.is_live(scope) && !self.has_spilled(record_key)? {
             self.base.get(record_key.as_bytes())
         } else {
@@ -422,7 +425,8 @@ impl<'a, B: Base> Overlay<'a, B> {
         Ok(())
     }
 
-    /// Counts the references of a record to other scopes, with `step` for each record that it refers to.
+    /// Updates the counts of references between scopes: adds `step` for each distinct record in another scope that
+    /// `record` references.
     fn count_links(&mut self, from: ScopeId, record: &Record, step: i64) {
         let mut targets: Vec<&Key> = record.references.iter().map(|reference| &reference.key).collect();
         targets.sort_unstable();
@@ -546,7 +550,8 @@ impl<'a, B: Base> Overlay<'a, B> {
         Ok(dropped.len() as u64)
     }
 
-    /// Drops those of these pairs that have outlived the scope of their record, and returns their number.
+    /// Drops each of these pairs that is an orphan, because the scope of its record was dropped. Returns how many it
+    /// dropped.
     pub(crate) fn drop_orphans(&mut self, pair_keys: &[Bytes]) -> Result<u64, Fault> {
         let mut dropped = 0;
         for pair_key in pair_keys {
@@ -588,7 +593,7 @@ impl<'a, B: Base> Overlay<'a, B> {
 /// How many pairs to read after this page.
 pub(crate) fn next_page_size(page: &[(Bytes, Bytes)]) -> usize {
     let bytes: usize = page.iter().map(|(key, value)| key.len() + value.len()).sum();
-    (page.len() * PAGE_BYTES / bytes.max(1)).min(2 * page.len()).clamp(1, PAGE)
+    (page.len() * PAGE_BYTES / bytes.max(1)).min(2 * page.len()).clamp(1, MAX_PAGE)
 }
 
 pub(crate) fn record_key_of(pair_key: Bytes) -> Result<Key, Fault> {

@@ -13,7 +13,7 @@ use crate::{
 /// The memory of a [`CountedQueue`], excluding its name.
 const QUEUE_OVERHEAD_BYTES: usize = 512;
 
-/// A queue whose lengths the transaction has changed, and not yet written.
+/// A queue whose lengths the transaction has changed but not yet written.
 pub(crate) struct CountedQueue {
     pair_key: Bytes,
     stored: Option<Bytes>,
@@ -39,7 +39,8 @@ impl<B: Base> Overlay<'_, B> {
         Ok(())
     }
 
-    /// Adds the lengths to the pairs. No operation reads them, so this can wait until the pairs leave the overlay.
+    /// Adds the changed queue lengths to the write set. No operation reads them, so this can wait until the pairs leave
+    /// the overlay.
     pub(super) fn write_queue_lengths(&mut self) {
         for counted in std::mem::take(&mut self.counted_queues).into_values() {
             self.set_derived(counted.pair_key, counted.stored.as_deref(), counted.lengths.encode());

@@ -14,25 +14,27 @@ use meshstore_store::{Pair, Spill, SpillFile, SpillSpace};
 use super::overlay::merge_range;
 use crate::base::Base;
 
-/// The memory of a pair, excluding its key and value, here and later in the memtable.
+/// Memory overhead of a pair, excluding its key and value. It covers the write set and, later, the memtable.
 const PAIR_OVERHEAD_BYTES: usize = 320;
-/// When a log entry has used up its memory, each further transaction may still keep this fraction (1/512) of it.
+/// When a log entry has used up its memory budget, each further transaction may still keep this fraction (1/512) of the
+/// budget in memory.
 const SMALL_TRANSACTION_DIVISOR: usize = 512;
 
-/// How much memory one log entry may take while it is applied, and where the rest goes.
+/// The memory budget for applying one log entry, and where to spill what exceeds it.
 pub struct MemoryBound<'a> {
-    /// What its transactions may keep in memory, in bytes: their pairs, and the records that they replace.
+    /// How many bytes the entry's transactions may keep in memory: their pairs, and the records that they replace.
     pub bytes: usize,
     /// Where spills are written.
     pub space: SpillSpace,
-    /// Whether watchers can follow a scope. The changes of other scopes are left out of a [`LargeCommit`](crate::LargeCommit).
+    /// Whether a scope can be watched. The changes of other scopes are left out of a
+    /// [`LargeCommit`](crate::LargeCommit).
     pub is_watchable: &'a dyn Fn(ScopeId) -> bool,
 }
 
-/// A [`MemoryBound`] while an entry is applied.
+/// Tracks the use of a [`MemoryBound`] while an entry is applied.
 pub(crate) struct EntryMemory<'a> {
     pub(crate) bound: &'a MemoryBound<'a>,
-    /// What the entry's committed transactions keep in memory.
+    /// Bytes that the entry's committed transactions keep in memory.
     pub(crate) used_bytes: usize,
     pub(crate) pairs_file: Arc<SpillFile>,
     /// A file of its own, since watchers may need it for longer than the memtable needs the pairs.
@@ -45,12 +47,13 @@ impl<'a> EntryMemory<'a> {
         Self { bound, used_bytes: 0, pairs_file: file(), changes_file: file() }
     }
 
-    /// What the next transaction may hold while it runs. Spilling less at once would make many small blocks.
+    /// Bytes that the next transaction may hold in memory while it runs. Spilling less at once would make many small
+    /// blocks.
     pub(crate) fn working_bytes(&self) -> usize {
         self.available_bytes().max(self.bound.bytes / 2)
     }
 
-    /// What the next transaction may leave in memory when it commits.
+    /// Bytes that the next transaction may leave in memory when it commits.
     pub(crate) fn available_bytes(&self) -> usize {
         self.bound.bytes.saturating_sub(self.used_bytes).max(self.bound.bytes / SMALL_TRANSACTION_DIVISOR)
     }
@@ -89,7 +92,7 @@ impl WriteSet {
         pairs
     }
 
-    /// What was written for a key; `None` if nothing was.
+    /// The value written for a key (`Some(None)`: deleted); `None` if the key was not written.
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, Fault> {
         match self.in_memory.get(key) {
             Some(value) => Ok(Some(value.clone())),

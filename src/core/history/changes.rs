@@ -22,8 +22,8 @@ use crate::{
 const READ_BATCH: usize = 16;
 /// [`commits_after`] begins no further revision after it has read this many bytes of one history.
 pub const COMMITS_BYTES: u64 = 256 << 10;
-/// What a change takes in memory, excluding its key and records.
-const CHANGE_BYTES: u64 = 512;
+/// Memory overhead of a change, excluding its key and records.
+const CHANGE_OVERHEAD_BYTES: u64 = 512;
 
 /// A change of one record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub struct KeptChange {
     pub at_ms: u64,
     /// The principal that made the change. Empty if the record or its lease has expired.
     pub principal: String,
-    /// The record before it, without the entries of indexes that users define.
+    /// The record before the change, without the entries of user-defined indexes.
     pub old: Option<Record>,
     /// Its size in the account of [`changes_scope`](super::changes_scope).
     pub bytes: u64,
@@ -59,7 +59,7 @@ impl KeptChange {
         Self::decode(view, key.scope(), &pair_key, &value)
     }
 
-    /// The record that it wrote; `None` for a deletion.
+    /// The record that this change wrote; `None` for a deletion.
     pub fn new_record(&self, view: &View) -> Result<Option<Record>> {
         if self.is_deletion {
             return Ok(None);
@@ -101,8 +101,8 @@ pub(super) fn parse_replacements(view: &View, records: ScopeId, pairs: &[(Bytes,
 }
 
 impl History {
-    /// Visits the stored changes from a revision on, in order, until `visit` returns false. Those up to the history's start are
-    /// among them until they are dropped.
+    /// Visits the stored changes from a revision on, in order, until `visit` returns false. This includes changes up to
+    /// the history's start that have not been dropped yet.
     pub fn scan(&self, view: &View, from: u64, visit: impl FnMut(KeptChange) -> Result<bool>) -> Result<()> {
         let start = format::changes_from(self.scope, from);
         self.scan_pairs(view, start, &format::changes_from(self.scope, u64::MAX), visit)
@@ -129,7 +129,7 @@ impl History {
         end: &[u8],
         mut visit: impl FnMut(KeptChange) -> Result<bool>,
     ) -> Result<()> {
-        // Many callers want only the first.
+        // Many callers need only the first change.
         let mut limit = 1;
         loop {
             let pairs = view.range(&start, Some(end), limit)?;
@@ -180,8 +180,9 @@ impl History {
         retained.map(|revision| KeptChange::read(view, key, revision)).transpose()
     }
 
-    /// The last revision that shows the scope as it was at a time, in milliseconds since 1970; `None` if the history begins later.
-    /// Times are those of the leaders' clocks: if one was set back, the result is one of the revisions that fit.
+    /// The last revision that shows the scope as it was at a time, in milliseconds since 1970; `None` if the history
+    /// begins later. Times are those of the leaders' clocks: if one was set back, several revisions may match, and the
+    /// result is one of them.
     pub fn revision_at(&self, view: &View, at_ms: u64) -> Result<Option<u64>> {
         if at_ms < self.start.at_ms {
             return Ok(None);
@@ -200,12 +201,12 @@ impl History {
     }
 }
 
-/// What has changed in a span of revisions.
+/// The commits in a range of revisions.
 #[derive(Debug)]
 pub struct Commits {
     /// In order of revision.
     pub commits: Vec<Commit>,
-    /// The last revision of the span.
+    /// The last revision of the range.
     pub until: u64,
 }
 
@@ -215,7 +216,7 @@ pub fn commits_after(view: &View, histories: &[History], after: u64, filter: imp
     Ok(read_commits(view, histories, after, filter, COMMITS_BYTES, u64::MAX)?.commits)
 }
 
-/// What follows a revision in some histories.
+/// The commits that follow a revision, as returned by `next_commits`.
 #[derive(Debug)]
 pub enum NextCommits {
     /// Whole revisions, in memory.
@@ -224,7 +225,8 @@ pub enum NextCommits {
     Large(LargeCommit),
 }
 
-/// Like [`commits_after`], but holds about `bytes` for each history, and at most twice that and one change.
+/// Like [`commits_after`], but reads about `bytes` into memory for each history, and never more than twice that plus
+/// one change.
 pub fn next_commits(
     view: &View,
     histories: &[History],
@@ -238,16 +240,17 @@ pub fn next_commits(
     }
     let mut scopes: Vec<ScopeId> = histories.iter().map(|history| history.scope).collect();
     scopes.sort_unstable();
-    Ok(NextCommits::Large(LargeCommit::kept(commits.until + 1, scopes)))
+    Ok(NextCommits::Large(LargeCommit::in_histories(commits.until + 1, scopes)))
 }
 
 struct ReadCommits {
     commits: Commits,
-    /// Whether the revision after them was given up as too large.
+    /// Whether the next revision was left out because it is too large.
     is_next_large: bool,
 }
 
-/// Begins no further revision after `enough_bytes` of one history, and gives up a revision with changes beyond `max_bytes`.
+/// Starts no further revision once it has read `enough_bytes` from one history. Leaves out the current revision if it
+/// still has changes after `max_bytes`.
 fn read_commits(
     view: &View,
     histories: &[History],
@@ -276,7 +279,7 @@ fn read_commits(
             bytes += change.bytes;
             if filter(&change.key) {
                 let new = change.new_record(view)?;
-                bytes += CHANGE_BYTES + new.as_ref().map_or(0, |record| record.value.len() as u64);
+                bytes += CHANGE_OVERHEAD_BYTES + new.as_ref().map_or(0, |record| record.value.len() as u64);
                 by_revision.entry(revision).or_default().push(Change::Record { key: change.key, old: change.old, new });
             }
             if bytes >= enough_bytes {

@@ -1,7 +1,8 @@
 //! The pairs of a history. Frozen: the state hash covers their bytes.
 //!
-//! A *change* is ordered by revision, and holds the record that it replaced. A *replacement* is a small entry of an index by key,
-//! which gives the range of revisions in which that record was current. A creation has none.
+//! A *change* is ordered by revision, and holds the record that it replaced. A *replacement* is a small entry in an
+//! index ordered by key; it gives the range of revisions in which the replaced record was current. A change that
+//! creates a record has no replacement.
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -41,12 +42,12 @@ pub fn changes_scope(records: ScopeId) -> ScopeId {
     derived_scope(keyspace::CHANGES, records)
 }
 
-/// The scope that holds the index of these changes by key.
+/// The scope that indexes the changes of a scope's records by key.
 pub fn replacements_scope(records: ScopeId) -> ScopeId {
     derived_scope(keyspace::REPLACEMENTS, records)
 }
 
-/// Whether a scope has a unique number from which these two scopes can be derived.
+/// Whether a scope has a unique number from which its scopes of changes and of replacements can be derived.
 pub(crate) fn can_keep_changes(records: ScopeId) -> bool {
     records.scope == keyspace::NO_SCOPE || records.scope >= keyspace::FIRST_DYNAMIC_SCOPE
 }
@@ -65,7 +66,7 @@ pub(crate) fn change_key(record_key: &Key, revision: u64) -> Bytes {
     [scope.prefix().as_slice(), &revision.to_be_bytes(), &record_key.user_bytes()].concat().into()
 }
 
-/// The revision and the record of a change.
+/// Parses the key of a change into its revision and the record key.
 pub(crate) fn parse_change_key(records: ScopeId, pair_key: &[u8]) -> Result<(u64, Key), Fault> {
     let parts = pair_key.get(PREFIX_BYTES..).and_then(<[u8]>::split_first_chunk);
     let (revision, name) = parts.ok_or_else(|| malformed(pair_key))?;

@@ -1,12 +1,12 @@
 //! History (MVCC on disk): the changes of a scope, as part of the replicated state.
 //!
-//! It is an undo log. For each change, apply stores who made it, when, and the record that it replaced (`format`). The present
-//! record is not stored again. [`Past`] reads the state at an earlier revision from that, and [`commits_after`] what has
-//! happened since. A scope that keeps no history costs apply one lookup in memory.
+//! It is an undo log. For each change, apply stores who made it, when, and the record that it replaced (`format`). The
+//! present record is not stored again. [`Past`] reads the state at an earlier revision from that, and [`commits_after`]
+//! reads the changes since then. A scope that keeps no history costs apply one lookup in memory.
 //!
-//! Apply only adds changes, and drops those that an operation names. How far back a history reaches, and for how long it is
-//! kept, is an ordinary record ([`History`]). Readers trust that record alone, so changes are first put out of reach there, and
-//! dropped later in small steps.
+//! Apply only adds changes, and drops the ones that an operation names. The start and the retention limits of a history
+//! are stored in an ordinary record ([`History`]). Readers rely on that record alone, so compaction first advances the
+//! start in the record, and drops the changes later in small steps.
 
 mod changes;
 pub(crate) mod format;
@@ -36,8 +36,8 @@ use crate::{View, epoch};
 /// The scope with a record for each history.
 pub const SCOPE: ScopeId = ScopeId::new(keyspace::HISTORIES, keyspace::NO_SCOPE);
 
-/// Revisions that are at least this far apart may belong to different epochs. A cluster that is restored or recovered begins a
-/// new epoch with a jump of its revision, over those that its clients may have seen and that are lost.
+/// Revisions that are at least this far apart may belong to different epochs. A cluster that is restored or recovered
+/// begins a new epoch by skipping ahead, past the lost revisions that its clients may have seen.
 pub const EPOCH_GAP: u64 = 1 << 31;
 
 /// The start of a history that was turned off, and whose changes are still being dropped.
@@ -55,7 +55,7 @@ pub struct Start {
 /// Frozen (kind `History`, version 1).
 #[derive(Serialize, Deserialize)]
 struct StoredHistory {
-    /// `None`: the state that the write of this record has made.
+    /// `None` if the history starts at the revision that wrote this record.
     start: Option<Start>,
     limits: HistoryLimits,
 }
@@ -67,7 +67,7 @@ pub struct History {
     pub scope: ScopeId,
     /// How far back it reaches.
     pub start: Start,
-    /// When its changes are dropped.
+    /// Its retention limits.
     pub limits: HistoryLimits,
 }
 
@@ -76,7 +76,7 @@ pub fn record_key(scope: ScopeId) -> Key {
     SCOPE.key(&scope.prefix())
 }
 
-/// The guard that a scope's history is neither started, stopped, limited nor compacted meanwhile.
+/// A guard that fails if a scope's history is started, stopped, given new limits or compacted after `view`.
 pub fn guard(view: &View, scope: ScopeId) -> Result<Compare> {
     let written = view.record(&record_key(scope))?.map_or(0, |record| record.mod_revision);
     Ok(Compare::written_at(record_key(scope), written))
@@ -92,12 +92,14 @@ fn put(scope: ScopeId, stored: &StoredHistory) -> Operation {
     Operation::Put { key: record_key(scope), put: Put::value(codec::encode(Kind::History, stored)) }
 }
 
-/// Whether a revision is of an earlier epoch, and no change of that epoch has survived that is at least as new.
+/// Whether a revision may have been lost in a restore: it belongs to an earlier epoch, and no change of that epoch at
+/// or after the revision has survived.
 fn may_be_lost(view: &View, revision: u64) -> Result<bool> {
     if epoch::is_skipped(view, revision)? {
         return Ok(true);
     }
-    // Imports, and the restores of earlier releases, have left no record.
+    // Imports, and the restores of earlier releases, leave no epoch record, so they are detected by the gap in the
+    // revisions.
     if view.revision().saturating_sub(revision) < EPOCH_GAP {
         return Ok(false);
     }

@@ -1,8 +1,8 @@
 //! Views of earlier revisions (time travel), made from the current state.
 //!
-//! Each scope is read in one of two ways: as it is, if it has not changed since, or with the later changes undone, if its history
-//! covers the revision. Of other permanent scopes, single records can be read that are older than the revision. Everything else
-//! fails with `ViewTooOld`, so a view never mixes revisions.
+//! Each scope is read in one of two ways: as it is, if it has not changed since, or with the later changes undone, if
+//! its history covers the revision. In any other permanent scope, a single record can still be read if it was not
+//! written after the revision. Everything else fails with `ViewTooOld`, so a view never mixes revisions.
 
 use std::{
     collections::BTreeMap,
@@ -31,8 +31,8 @@ use crate::{View, apply::overlay::is_record_keyspace, scope, stored, view::Sourc
 /// The minimum and maximum number of current records that are read at once.
 const RECORDS_MIN: usize = 16;
 const RECORDS_MAX: usize = 128;
-/// How many replacements are read at once. The rest of a key that has more is skipped by a seek.
-const REPLACEMENTS: usize = 256;
+/// How many replacements are read at once. If the last key of a batch has more, a seek skips them.
+const REPLACEMENTS_BATCH: usize = 256;
 
 type LastChange = Box<dyn Fn(ScopeId) -> Option<u64> + Send + Sync>;
 
@@ -44,24 +44,24 @@ pub struct Past {
     coverage: Mutex<BTreeMap<ScopeId, Coverage>>,
 }
 
-/// What is known of a scope at the revision.
+/// How a scope can be read at the revision.
 #[derive(Clone, Copy)]
 enum Coverage {
     Unchanged,
     History,
-    /// Only from `oldest` on.
+    /// The scope can be read only at revision `oldest` or later.
     TooOld {
         oldest: u64,
     },
 }
 
-/// Where the value of a key at the revision is.
-enum Found {
+/// Where to find the value that a key had at the revision.
+enum ValueLocation {
     Present(Bytes),
     ReplacedAt(u64),
 }
 
-/// The records of a revision that have been replaced since, in the first part of a range of keys.
+/// The records that were current at a revision and have since been replaced, for the first part of a key range.
 pub(crate) struct ReplacedSince {
     /// The last one may occur twice.
     pub(crate) replacements: Vec<Replacement>,
@@ -74,9 +74,9 @@ impl ReplacedSince {
         let scope = start.scope();
         let end =
             end.map(|end| Replacement::position(end, 0)).or_else(|| prefix_end(&replacements_scope(scope).prefix()));
-        let pairs = present.range(&Replacement::position(start, 0), end.as_deref(), REPLACEMENTS)?;
+        let pairs = present.range(&Replacement::position(start, 0), end.as_deref(), REPLACEMENTS_BATCH)?;
         let mut replacements = parse_replacements(present, scope, &pairs)?;
-        let truncated_at = replacements.get(REPLACEMENTS - 1).map(|last| last.key.clone());
+        let truncated_at = replacements.get(REPLACEMENTS_BATCH - 1).map(|last| last.key.clone());
         if let Some(key) = &truncated_at {
             replacements.extend(replacement_spanning(present, key, revision)?);
         }
@@ -86,8 +86,9 @@ impl ReplacedSince {
 }
 
 impl Past {
-    /// A view of a revision up to that of `present`. `last_change` tells when a scope was last changed, as of `present` or later;
-    /// `None` if that is not known, or the scope does not exist. Errors: `ViewTooOld` for a revision that a restore may have lost.
+    /// A view of a revision up to that of `present`. `last_change` returns the revision at which a scope was last
+    /// changed, as of `present` or later; `None` if that is not known, or the scope does not exist. Errors:
+    /// `ViewTooOld` for a revision that a restore may have lost.
     pub fn view(
         present: View,
         revision: u64,
@@ -124,7 +125,7 @@ impl Past {
         Key::from_bytes(Bytes::copy_from_slice(bytes)).ok_or_else(|| self.fault(Fault::bug("a key without a scope")))
     }
 
-    fn is_old_enough(&self, key: &[u8], value: &Bytes) -> Result<bool> {
+    fn is_unmodified(&self, key: &[u8], value: &Bytes) -> Result<bool> {
         let record = stored::decode_without_entries(key, value.clone()).map_err(|fault| self.fault(fault))?;
         Ok(record.mod_revision <= self.revision)
     }
@@ -144,7 +145,7 @@ impl Past {
                 replaced
                     .replacements
                     .into_iter()
-                    .map(|replacement| (replacement.key, Found::ReplacedAt(replacement.replaced))),
+                    .map(|replacement| (replacement.key, ValueLocation::ReplacedAt(replacement.replaced))),
             );
             let window_end = replaced.next.or(records_end);
             let in_window = found.into_iter().take_while(|(key, _)| window_end.as_ref().is_none_or(|end| key < end));
@@ -163,24 +164,24 @@ impl Past {
         start: &Key,
         end: Option<&Key>,
         needed: usize,
-        found: &mut BTreeMap<Key, Found>,
+        found: &mut BTreeMap<Key, ValueLocation>,
     ) -> Result<Option<Key>> {
         let end = end.map(|end| end.as_bytes().clone()).or_else(|| prefix_end(&start.scope().prefix()));
         let limit = needed.clamp(RECORDS_MIN, RECORDS_MAX);
         let pairs = self.present.range(start.as_bytes(), end.as_deref(), limit)?;
         let stopped = pairs.get(limit - 1).map(|(last, _)| self.key(&key::successor(last))).transpose()?;
         for (key, value) in pairs {
-            if self.is_old_enough(&key, &value)? {
-                found.insert(self.key(&key)?, Found::Present(value));
+            if self.is_unmodified(&key, &value)? {
+                found.insert(self.key(&key)?, ValueLocation::Present(value));
             }
         }
         Ok(stopped)
     }
 
-    fn load(&self, key: &Key, found: Found) -> Result<Bytes> {
+    fn load(&self, key: &Key, found: ValueLocation) -> Result<Bytes> {
         match found {
-            Found::Present(value) => Ok(value),
-            Found::ReplacedAt(revision) => {
+            ValueLocation::Present(value) => Ok(value),
+            ValueLocation::ReplacedAt(revision) => {
                 let old = KeptChange::read(&self.present, key, revision)?.old;
                 let missing = || {
                     self.fault(Fault::bug(format!(
@@ -205,7 +206,7 @@ impl Source for Past {
                 // Any other scope may have been dropped, or hold imported records, which look older than they are.
                 let is_reliable = is_record_keyspace(scope.keyspace) && scope::is_permanent(scope);
                 match self.present.get(key)? {
-                    Some(value) if is_reliable && self.is_old_enough(key, &value)? => Ok(Some(value)),
+                    Some(value) if is_reliable && self.is_unmodified(key, &value)? => Ok(Some(value)),
                     _ => Err(self.too_old(oldest)),
                 }
             }
@@ -221,7 +222,7 @@ impl Source for Past {
         }
     }
 
-    /// Changes are undone only forwards: no layer reads backwards in a scope that can keep a history.
+    /// Changes are undone only in forward scans: no layer reads backwards in a scope that can keep a history.
     fn range_back(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
         match self.coverage(self.key(start)?.scope())? {
             Coverage::Unchanged => self.present.range_back(start, end, limit),

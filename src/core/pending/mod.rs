@@ -1,17 +1,17 @@
-//! The write set of an interactive transaction, and what a view would show with it (read your own writes).
+//! The write set of an interactive transaction, and the pairs that let it read its own writes.
 //!
-//! A transaction that stays open must be able to read its own writes. They are laid over a view as *stored pairs*, below all
-//! layers, so every read works on them, through indexes and older versions as well. The pairs are made by the core's own
-//! [`Overlay`], on a state that is only read, so they are what the commit will write. A second implementation would have to
-//! repeat unique entries, cascades, older versions and the limits of scopes.
+//! A transaction that stays open must be able to read its own writes. They are overlaid on a view as *stored pairs*,
+//! below all layers, so every read works on them, through indexes and older versions as well. The pairs are made by the
+//! core's own [`Overlay`], on a state that is only read, so they are what the commit will write. A second
+//! implementation would have to repeat unique entries, cascades, older versions and the limits of scopes.
 //!
 //! A proposal writes each key at most once, so only the last write of a key is kept. Records deleted by a cascade are kept as
 //! deletions of their own, because the write that caused the cascade may be replaced later. When a key is written again, all
 //! pairs are rebuilt from the remaining writes. So a record shows the version that the commit will give it, however often it
 //! was written in between.
 //!
-//! Only writes and deletions of single keys, and new or changed scopes, can wait for a commit. A deleted range or a dropped scope
-//! could not be laid over as pairs.
+//! Only writes and deletions of single keys, and new or changed scopes, can be staged. A deleted range or a dropped
+//! scope could not be overlaid as pairs.
 //!
 //! Uncommitted records have the revision [`UNCOMMITTED`]. It cannot be 0, which means "there is no record" in every condition and
 //! guard.
@@ -52,7 +52,7 @@ pub type Scopes<'a> = dyn Fn(&[ScopeId]) -> (u32, Vec<Option<Scope>>) + 'a;
 pub struct CommittedState<'a> {
     /// The stored pairs of one revision.
     pub source: &'a dyn Source,
-    /// Returns the highest scope number assigned so far, and the requested scopes, as far as they exist.
+    /// Returns the highest scope number assigned so far, and each requested scope, or `None` if it does not exist.
     pub scopes: &'a Scopes<'a>,
     /// The wall time, in milliseconds since 1970.
     pub wall_ms: u64,
@@ -81,8 +81,8 @@ pub struct Pending {
     deleted_records: usize,
 }
 
-/// Approximate memory for a pair beyond its bytes.
-const PAIR_BYTES: usize = 64;
+/// Approximate memory overhead of a pair, excluding its key and value.
+const PAIR_OVERHEAD_BYTES: usize = 64;
 
 /// Limits for new writes.
 #[derive(Clone, Copy)]
@@ -102,7 +102,7 @@ pub enum StageOutcome {
     Raced,
     /// A compare is false.
     Unmet,
-    /// The state does not allow them, either now or together with the other writes at the commit.
+    /// The state does not allow the writes, either now or together with the other writes at the commit.
     Refused(Refusal),
     /// All pending writes together would have this many encoded bytes, which is too many.
     TooLarge(usize),
@@ -163,9 +163,9 @@ impl Pending {
 
     /// Whether any record of a scope is written.
     pub fn writes_in(&self, scope: ScopeId) -> bool {
-        let stamps = |operation: &Operation| matches!(operation, Operation::PutStamped { prefix, .. } if prefix.scope() == scope);
+        let is_stamped_in_scope = |operation: &Operation| matches!(operation, Operation::PutStamped { prefix, .. } if prefix.scope() == scope);
         self.writes.range(scope.key(&[])..).next().is_some_and(|(key, _)| key.scope() == scope)
-            || self.stamped.iter().any(stamps)
+            || self.stamped.iter().any(is_stamped_in_scope)
     }
 
     /// A scope as changed by these writes, if one of them affects it.
@@ -364,7 +364,7 @@ impl Pending {
     }
 
     fn insert_pairs(&mut self, pairs: impl IntoIterator<Item = (Bytes, Option<Bytes>)>) {
-        let size = |key: &Bytes, value: &Option<Bytes>| key.len() + value.as_ref().map_or(0, Bytes::len) + PAIR_BYTES;
+        let size = |key: &Bytes, value: &Option<Bytes>| key.len() + value.as_ref().map_or(0, Bytes::len) + PAIR_OVERHEAD_BYTES;
         for (key, value) in pairs {
             self.pair_bytes += size(&key, &value);
             if let Some(before) = self.pairs.insert(key.clone(), value) {
@@ -415,7 +415,8 @@ impl Pending {
         }
     }
 
-    /// Looks up the scopes that the operations affect, and those in `ids`, unless that was done before. Returns the new ones.
+    /// Looks up the scopes that the operations affect, and those in `ids`, unless they are already loaded. Returns the
+    /// newly loaded ones.
     fn load_scopes(
         &mut self,
         committed: &CommittedState<'_>,

@@ -37,7 +37,7 @@ fn all(view: &View, scope: ScopeId) -> Result<Vec<(Key, Record)>, Error> {
     view.records(scope, &[], None, usize::MAX)
 }
 
-/// Some are prefixes of others, and have the bytes that are escaped.
+/// One of the test keys. Some are prefixes of others, and contain bytes that need escaping.
 fn nth_key(scope: ScopeId, n: u8) -> Key {
     scope.key(&[n / 4, 0, 0xFF, 0][..=usize::from(n % 4)])
 }
@@ -46,10 +46,10 @@ const KEYS: u8 = 48;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// `None` deletes; otherwise whether the record expires.
+    /// Writes keys by number. `None` deletes the record; `Some` puts it, and says whether it expires.
     Write(BTreeMap<u8, Option<bool>>),
     Expire,
-    /// Up to this many percent of the revisions, and whether the changes are dropped.
+    /// Compacts the history up to `percent` of the revisions, and drops the changes if `drops` is set.
     Compact {
         percent: u64,
         drops: bool,

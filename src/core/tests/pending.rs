@@ -229,7 +229,8 @@ proptest! {
 
 type ReadFn<'a> = &'a dyn Fn(&View);
 
-/// The guards on reads: a list is guarded as far as it was read, a record by its last write, and an index of mail by its scope.
+/// The guards on reads: a list is guarded as far as it was read, a record by its last write, and a message index by its
+/// scope.
 #[test]
 fn a_read_conflicts_with_later_changes_to_the_data_it_read() {
     let names = |view: &View, limit| -> Vec<Key> {

@@ -33,7 +33,7 @@ fn all_changes(commit: &dyn ChangedRecords, view: &View) -> Vec<Change> {
     changes
 }
 
-/// A large commit has no entries of indexes that users define.
+/// Removes the entries of user-defined indexes, which a large commit leaves out.
 fn without_user_indexes(mut changes: Vec<Change>) -> Vec<Change> {
     for change in &mut changes {
         let Change::Record { old, new, .. } = change else { continue };
@@ -44,7 +44,8 @@ fn without_user_indexes(mut changes: Vec<Change>) -> Vec<Change> {
     changes
 }
 
-/// Pairs that require a spill to be sorted. A node searches and flushes a spill as it is, whereas a map would sort it.
+/// A base that asserts that each spill is sorted. A node searches and flushes a spill as it is, whereas a map would
+/// sort it.
 #[derive(Default)]
 struct SortedSpills(Pairs);
 

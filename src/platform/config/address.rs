@@ -55,7 +55,8 @@ impl FromStr for Address {
     }
 }
 
-/// Letters, digits, hyphens, dots; not all digits and dots, which would be a broken IP address.
+/// Whether `host` is a host name: dot-separated labels of letters, digits, hyphens and underscores. A name of only
+/// digits and dots is refused, since it would be a malformed IP address.
 pub(super) fn is_host_name(host: &str) -> bool {
     let is_label = |label: &str| {
         !label.is_empty()

@@ -21,7 +21,7 @@ pub struct Backup {
     pub keep_daily: usize,
     /// The last backup of each of this many months is kept.
     pub keep_monthly: usize,
-    /// After this many backups one is test-restored; 0: never.
+    /// One in this many backups is test-restored; 0 disables test restores.
     pub trial_every: u64,
     /// The public keys for which backups are encrypted. If empty, backups are not encrypted.
     pub recipients: Vec<String>,

@@ -15,9 +15,9 @@ const DEFAULT_SCOPES: [&str; 2] = ["email", "profile"];
 /// What the console may do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Console {
-    /// Whether nodes serve it.
+    /// Whether nodes serve the console.
     pub on: bool,
-    /// Whether they refuse its writes.
+    /// Whether nodes refuse writes from the console.
     pub read_only: bool,
     /// Host names by which browsers may reach it, besides those in a node's addresses. In lower case.
     pub hosts: Vec<String>,
@@ -31,11 +31,11 @@ pub struct Console {
 pub struct Oidc {
     /// The provider: one of the issuers in `[[auth.jwt]]`.
     pub issuer: String,
-    /// The console's name at the provider, and so the audience of its ID tokens.
+    /// The console's client id at the provider, and so the audience of its ID tokens.
     pub client_id: String,
     /// The file with the client's secret; without one the console is a public client.
     pub client_secret_file: Option<PathBuf>,
-    /// The scopes to ask for. `openid` is among them.
+    /// The scopes to request. `openid` is among them.
     pub scopes: Vec<String>,
 }
 

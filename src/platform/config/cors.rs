@@ -12,7 +12,7 @@ pub(super) struct CorsTable {
     origins: Vec<Spanned<String>>,
 }
 
-/// The origins, as browsers send them. Errors: one that no browser would send.
+/// The origins, as browsers send them. Errors: an origin that no browser would send.
 pub(super) fn read(source: &Source<'_>, table: &CorsTable) -> Result<Vec<String>, Invalid> {
     let read = |setting: &Spanned<String>| {
         normalize_origin(setting.get_ref()).ok_or_else(|| {

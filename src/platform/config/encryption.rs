@@ -19,7 +19,7 @@ pub struct Encryption {
     pub keys: MasterKeySource,
     /// Whether new files are encrypted. If not, the keys only decrypt existing files.
     pub on: bool,
-    /// Whether the node makes and sends backups in plain text without an explicit request each time.
+    /// Whether the node makes and sends unencrypted backups without an explicit request each time.
     pub unencrypted_backups: bool,
 }
 
@@ -29,7 +29,7 @@ pub struct Encryption {
 pub enum MasterKeySource {
     /// A file with one key on each line.
     File(PathBuf),
-    /// A program that prints what such a file holds.
+    /// A program that prints the keys in the format of a key file.
     Command {
         /// The program.
         program: PathBuf,
@@ -90,12 +90,12 @@ fn command(argv: &toml::Value, directory: &Path) -> Option<MasterKeySource> {
 }
 
 impl Encryption {
-    /// For files that nobody has to read after this process has ended.
+    /// Encryption with a random key of this process, for files that need not be readable after it exits.
     pub fn temporary() -> Self {
         Self { keys: MasterKeySource::Process, on: true, unencrypted_backups: true }
     }
 
-    /// Whether a backup in plain text has to be requested explicitly.
+    /// Whether an unencrypted backup has to be requested explicitly.
     pub fn guards_backups(&self) -> bool {
         self.on && !self.unencrypted_backups
     }

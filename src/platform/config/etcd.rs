@@ -7,15 +7,15 @@ use toml::Spanned;
 use super::{Invalid, file::Source};
 
 const YEAR_S: u64 = 365 * 86_400;
-/// Leaves room in a domain name for the labels of mesh, service and node.
+/// Max length of the DNS zone. It leaves enough of a domain name's length for the labels of mesh, service and node.
 const DNS_ZONE_BYTES: usize = 90;
 
 /// Settings of etcd's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Etcd {
-    /// The size of the largest request.
+    /// The maximum size of a request, in bytes.
     pub request_bytes: usize,
-    /// For how long the token of a login is accepted, in milliseconds; `None`: until the password changes.
+    /// The lifetime of a login token, in milliseconds; if `None`, it is valid until the password changes.
     pub token_ttl_ms: Option<u64>,
 }
 

@@ -25,7 +25,7 @@ use super::{
 };
 use crate::os::{MemoryLimit, MemorySource};
 
-/// The checked content of the file, and where in it the addresses of the nodes are.
+/// The validated content of the file, and the positions of the nodes' addresses in it.
 pub(super) struct ParsedFile {
     pub(super) cluster: Cluster,
     pub(super) tls: Option<Tls>,
@@ -128,7 +128,7 @@ struct NodeTable {
     data_dir: Option<Spanned<String>>,
 }
 
-/// The text of the file, to find lines for messages.
+/// The text and path of the file, used to add line numbers to errors.
 pub(super) struct Source<'a> {
     pub(super) text: &'a str,
     pub(super) path: &'a Path,
@@ -143,7 +143,7 @@ impl Source<'_> {
         Invalid::at(self.path, Some(self.line(span.start)), rule)
     }
 
-    /// A number in the file, which must be within its range, or its default.
+    /// Reads a numeric setting, which must be within `allowed`; `default` if it is not set.
     pub(super) fn number(
         &self,
         name: &str,

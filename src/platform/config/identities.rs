@@ -18,7 +18,7 @@ pub struct TrustDomain {
     pub name: String,
     /// The certificates of its CAs, in PEM or as a SPIFFE bundle in JSON.
     pub bundle: PathBuf,
-    /// The first rule that matches a SPIFFE ID counts.
+    /// The first rule that matches a SPIFFE ID applies.
     pub rules: Vec<Mapping>,
 }
 
@@ -27,7 +27,7 @@ pub struct TrustDomain {
 pub struct JwtIssuer {
     /// The claim `iss` of its tokens.
     pub issuer: String,
-    /// A token must be for one of these.
+    /// A token's audience must include one of these.
     pub audiences: Vec<String>,
     /// Where its public keys are.
     pub keys: KeySource,
@@ -37,7 +37,7 @@ pub struct JwtIssuer {
     pub token_file: Option<PathBuf>,
     /// The algorithms with which a token may be signed.
     pub algorithms: Vec<Algorithm>,
-    /// The first rule that matches a token counts.
+    /// The first rule that matches a token applies.
     pub rules: Vec<ClaimRule>,
     /// The claim that lists the caller's groups.
     pub groups_claim: String,
@@ -61,7 +61,7 @@ pub enum KeySource {
 pub struct ClaimRule {
     /// The claim's name, or a JSON pointer.
     pub claim: String,
-    /// From its value to the principal.
+    /// Maps the claim's value to the principal.
     pub mapping: Mapping,
 }
 
@@ -183,14 +183,14 @@ fn non_empty(names: Vec<String>) -> Option<Vec<String>> {
     Some(names).filter(|names| !names.is_empty() && !names.iter().any(String::is_empty))
 }
 
-/// Checks the tables one after the other, each against those before it.
+/// Validates the `[[auth.spiffe]]` and `[[auth.jwt]]` tables in order, each against the rules of the earlier ones.
 pub(super) struct Reader<'a> {
     source: &'a Source<'a>,
     earlier: Vec<EarlierRule>,
 }
 
 struct EarlierRule {
-    /// Its trust domain or issuer, as messages name it.
+    /// Its trust domain or issuer, as error messages name it.
     owner: String,
     mapping: Mapping,
     is_shared: bool,
@@ -204,7 +204,7 @@ impl<'a> Reader<'a> {
     pub(super) fn trust_domain(&mut self, table: &SpiffeTable) -> Result<TrustDomain, Invalid> {
         let name = table.trust_domain.get_ref();
         let span = table.trust_domain.span();
-        if !is_plain(name) || *name != name.to_ascii_lowercase() {
+        if !is_simple_name(name) || *name != name.to_ascii_lowercase() {
             let rule = "trust_domain must be lower-case letters, digits, and . _ -, without spiffe://";
             return Err(self.source.invalid(&span, rule));
         }
@@ -318,7 +318,7 @@ fn roles(source: &Source<'_>, table: &JwtTable) -> Result<BTreeMap<String, Vec<S
     let mut bytes = 0;
     for (group, setting) in &table.roles {
         let names = setting.get_ref().to_vec();
-        if let Some(invalid_name) = names.iter().find(|name| !is_plain(name)) {
+        if let Some(invalid_name) = names.iter().find(|name| !is_simple_name(name)) {
             let rule = format!("{invalid_name:?} is not the name of a role, which has letters, digits, and . _ -");
             return Err(source.invalid(&setting.span(), rule));
         }
@@ -332,6 +332,6 @@ fn roles(source: &Source<'_>, table: &JwtTable) -> Result<BTreeMap<String, Vec<S
     Ok(roles)
 }
 
-fn is_plain(name: &str) -> bool {
+fn is_simple_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }

@@ -1,7 +1,8 @@
-//! The rules that map names of other systems, SPIFFE IDs and claims of tokens, to principals.
+//! The rules that map external names (SPIFFE IDs and token claims) to principals.
 //!
-//! Whoever can create a service account chooses what a placeholder stands for. So the kind of a principal is always written out,
-//! a placeholder never yields an administrator, and the placeholders of a principal cannot run into each other.
+//! Anyone who can create a service account controls the value of a placeholder. So the kind of a principal is always
+//! literal text, a placeholder never yields an administrator, and the values of a principal's placeholders must be
+//! unambiguously separated.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -32,11 +33,12 @@ impl Mapping {
         Ok(mapping)
     }
 
-    /// The principal for a name; `None` if the name does not match. Errors: why a name that matches gets none.
+    /// The principal for a name; `None` if the name does not match. Errors: the name matches, but its principal is
+    /// reserved, ambiguous or invalid.
     pub(crate) fn apply(&self, name: &str) -> Result<Option<Principal>, String> {
         let Some(values) = self.name.capture(name) else { return Ok(None) };
         let principal = self.principal.fill(&values);
-        if self.reserves(&principal) {
+        if self.is_reserved(&principal) {
             return Err(format!("it would be {principal}, which only a rule that names it in full can yield"));
         }
         let is_same = |parsed: Values<'_>| parsed.iter().all(|(name, value)| values.get(name) == Some(value));
@@ -49,7 +51,8 @@ impl Mapping {
         principal.parse().map(Some)
     }
 
-    /// The character that alone keeps a name from matching, such as the `+` or `'` of an email address.
+    /// If only unsupported characters keep a name from matching, returns the first of them, such as the `+` or `'` of
+    /// an email address.
     pub(crate) fn unmatched_character(&self, name: &str) -> Option<char> {
         let is_unusual = |character: char| !is_name_character(character) && !"/:".contains(character);
         let unusual = name.chars().find(|character| is_unusual(*character))?;
@@ -58,10 +61,10 @@ impl Mapping {
 
     /// Whether some name could yield this principal.
     pub(crate) fn can_yield(&self, principal: &str) -> bool {
-        self.principal.capture(principal).is_some() && !self.reserves(principal)
+        self.principal.capture(principal).is_some() && !self.is_reserved(principal)
     }
 
-    /// Whether both could yield the same principal.
+    /// Whether both mappings could yield the same principal.
     pub(super) fn overlaps(&self, other: &Self) -> bool {
         let left = &self.principal;
         let right = &other.principal;
@@ -76,7 +79,7 @@ impl Mapping {
         }
     }
 
-    fn reserves(&self, principal: &str) -> bool {
+    fn is_reserved(&self, principal: &str) -> bool {
         !self.principal.placeholders.is_empty() && ADMINISTRATORS.contains(&principal)
     }
 }
@@ -87,7 +90,7 @@ impl fmt::Display for Mapping {
     }
 }
 
-/// What each placeholder stands for.
+/// The value of each placeholder, by name.
 type Values<'a> = BTreeMap<&'a str, &'a str>;
 
 /// Text with placeholders like `{name}`.

@@ -1,7 +1,7 @@
 //! Divides the memory of a node among its caches, buffers and calls.
 //!
-//! Each share is a fixed fraction of the limit, up to its default. From 2 GiB on, all have their defaults. A share that is set in
-//! the configuration file is never changed.
+//! Each share is a fixed fraction of the limit, up to its default. With a limit of 2 GiB or more, all shares have their
+//! defaults. A share that is set in the configuration file is never changed.
 
 use meshstore_api::limits;
 
@@ -11,13 +11,14 @@ use crate::os::MemoryLimit;
 const MIB: usize = 1 << 20;
 /// The smallest limit for which shares are derived. A lower limit is treated as this one.
 pub(super) const MIN_LIMIT_MIB: u64 = 128;
-/// The budget for calls fits the largest aggregation, however low the limit is.
+/// The minimum budget for calls. It fits the largest aggregation, however low the memory limit is.
 const MIN_CALL_BYTES: usize = 64 * MIB;
 
-/// The file's memory settings, beyond the values in the [`Config`](super::Config). By default every value counts as set.
+/// The file's memory settings, beyond the values in the [`Config`](super::Config). By default no size is derived from
+/// the limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MemorySettings {
-    /// `node_memory_mib`, or else what was detected.
+    /// `node_memory_mib`, or else the detected limit.
     pub(super) limit: Option<MemoryLimit>,
     pub(super) derives_cache: bool,
     pub(super) derives_memtable: bool,

@@ -1,12 +1,12 @@
-//! `cluster.toml`, environment and flags, read once into one validated [`Config`], which is handed down
-//! by value. A node starts from [`Settings`], which holds the `Config` and the settings that it has no field for.
+//! `cluster.toml`, environment and flags, read once into one validated [`Config`], which is passed down by value. A
+//! node starts from [`Settings`], which holds the `Config` and the settings that it has no field for.
 //!
-//! What must be equal on all nodes ([`Cluster`]: storage, Raft timing, the nodes and their addresses) is separate from what
-//! differs (which node this process is, and where its data is). The file describes the whole cluster, so every node gets the
-//! same file. Flags win over environment variables, which win over the file.
+//! What must be equal on all nodes ([`Cluster`]: storage, Raft timing, the nodes and their addresses) is separate from
+//! what differs (which node this process is, and where its data is). The file describes the whole cluster, so every
+//! node gets the same file. Flags override environment variables, which override the file.
 //!
-//! Invariant: a `Config` from [`Config::load`] or [`Config::parse`] is valid, and needs no further check. Every mistake is
-//! reported before a directory or socket is touched; one in the file, with its line.
+//! Invariant: a `Config` from [`Config::load`] or [`Config::parse`] is valid, and needs no further check. Every error
+//! is reported before a directory or socket is touched, and an error in the file is reported with its line.
 
 mod address;
 mod backup;
@@ -55,20 +55,21 @@ pub struct Config {
     pub cluster: Cluster,
     /// The node that this process is: one of `cluster.nodes`, or one that was or is to be added to them.
     pub node: Node,
-    /// The members that a new node asks to let it join; none: it does not ask.
+    /// The members to which a new node sends its join request; if empty, it sends none.
     pub join: Vec<Address>,
     /// Whether a new node is to stay a learner.
     pub learner: bool,
-    /// Whether the addresses in the file override those in the Raft membership. Needed if so many nodes have moved
-    /// that none can lead.
+    /// Whether the addresses in the file override those in the Raft membership. Needed if so many nodes have changed
+    /// their addresses that no leader can be elected.
     pub moved: bool,
-    /// Whether this node, as the leader, deletes documents whose retention is over. Off for a node that shows old data.
+    /// Whether this node, as the leader, deletes documents whose retention period has expired. Off for a node that
+    /// serves old data.
     pub retires: bool,
-    /// Its data directory.
+    /// This node's data directory.
     pub data_dir: PathBuf,
-    /// Encryption at rest; `None`: its files are plain.
+    /// Encryption at rest; `None` if files are not encrypted.
     pub encryption: Option<Encryption>,
-    /// The files for TLS; `None`: callers are not authenticated, and whoever reaches it may do everything.
+    /// The TLS files. If `None`, callers are not authenticated, and anyone who can reach the node has full access.
     pub tls: Option<Tls>,
     /// The origins of the web pages that may call this node, as browsers send them.
     pub origins: Vec<String>,
@@ -135,16 +136,17 @@ pub struct Raft {
     pub heartbeat: Duration,
     /// Lower bound of the random part of the election timeout. A follower waits for `election_max` plus that part.
     pub election_min: Duration,
-    /// Upper bound of that random part. For this long after hearing a leader, a node votes for no other.
+    /// Upper bound of that random part. For this long after hearing from a leader, a node votes for no other candidate.
     pub election_max: Duration,
-    /// Whether the leader serves linearizable reads without asking a quorum while no other node can have been elected. That
-    /// relies on clocks that run at about the same rate.
+    /// Whether the leader serves linearizable reads without contacting a quorum while no other node can have been
+    /// elected. That relies on clocks that run at about the same rate.
     pub lease_reads: bool,
-    /// How many flushed entries stay in the log for followers that lag. One that lags further gets a snapshot.
+    /// How many flushed entries stay in the log for followers that lag. A follower that lags further gets a snapshot.
     pub keep_entries: u64,
     /// Upper bound on the bytes of log that `keep_entries` retains. A start reads the whole log.
     pub keep_bytes: u64,
-    /// Size of a file of the log, in bytes. The next one is always prepared ahead, so the log takes at least two on disk.
+    /// Size of a log segment file, in bytes. The next segment is always prepared in advance, so the log takes at least
+    /// two on disk.
     pub segment_bytes: u64,
     /// The replicas compare their states at every log index divisible by this.
     pub check_entries: u64,
@@ -153,16 +155,16 @@ pub struct Raft {
 /// Limits for callers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// How many calls of one principal a node works on at once.
+    /// Max concurrent calls per principal on each node.
     pub calls_per_principal: usize,
-    /// Changes that a node keeps in memory for watchers, in bytes.
+    /// The size of the recent changes that a node keeps in memory for watchers, in bytes.
     pub watch_bytes: usize,
 }
 
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Its id, from 1; never used again for another data directory.
+    /// Its id, from 1; never reused for another data directory.
     pub id: u64,
     /// Where it listens for clients.
     pub client: Address,
@@ -170,7 +172,7 @@ pub struct Node {
     pub peer: Address,
     /// Where it serves health checks, metrics and the console.
     pub http: Address,
-    /// Its data directory, if the file sets one.
+    /// The node's data directory, if the file sets one.
     pub data_dir: Option<PathBuf>,
 }
 
@@ -196,27 +198,27 @@ pub struct Flags {
     pub engine: Option<Engine>,
     /// Whether to listen in plain text on addresses that other machines can reach.
     pub insecure: bool,
-    /// What to log; without it `info`, and only the errors of openraft.
+    /// The log filter. The default is `info`, with only errors from openraft.
     pub log_filter: Option<String>,
     /// Whether to log JSON.
     pub log_json: bool,
-    /// The duration from which a call is logged as slow; one second by default.
+    /// Calls that take at least this long are logged as slow; one second by default.
     pub slow_call: Option<Duration>,
-    /// The peer addresses of members, for a new node that asks to join.
+    /// The peer addresses of members, to which a new node sends its join request.
     pub join: Vec<String>,
-    /// Whether it is to stay a learner.
+    /// Whether the joining node is to stay a learner.
     pub learner: bool,
     /// Whether all nodes have moved to the addresses in the file, although the log has other addresses.
     pub moved: bool,
     /// The peer address of a node that is not in the file.
     pub peer: Option<String>,
-    /// Its client address.
+    /// The client address of a node that is not in the file.
     pub client: Option<String>,
-    /// Its address for health checks and metrics.
+    /// The address for health checks and metrics of a node that is not in the file.
     pub http: Option<String>,
 }
 
-/// Why a configuration cannot be used: one sentence with file and line where there is one.
+/// Why a configuration cannot be used: one sentence, with file and line if they are known.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Invalid {
     file: Option<PathBuf>,
@@ -245,7 +247,7 @@ impl Config {
     /// Errors: the first rule that is broken, with file and line; a setting that this type has no field for.
     pub fn parse(text: &str, path: &Path, flags: &Flags) -> Result<Self, Invalid> {
         let settings = Settings::parse(text, path, flags)?;
-        let Some(name) = settings.beyond_config() else { return Ok(settings.config) };
+        let Some(name) = settings.unsupported_by_config() else { return Ok(settings.config) };
         let rule = format!("Config cannot hold the setting {name}: remove it, or run the node with `meshstore serve`");
         Err(Invalid::at(path, None, rule))
     }
@@ -327,7 +329,7 @@ fn read_text(path: &Path) -> Result<String, Invalid> {
     text_file::text(std::fs::read(path).map_err(|error| unreadable(&error))?).map_err(|reason| unreadable(&reason))
 }
 
-/// The node that this process is: one of the file, or one whose addresses are given by flags.
+/// Selects the node that this process runs: one listed in the file, or one whose addresses are given by flags.
 fn select_node(nodes: &[Node], path: &Path, flags: &Flags) -> Result<Node, Invalid> {
     let address_flags = [("--peer", &flags.peer), ("--client", &flags.client), ("--http", &flags.http)];
     let provided_flags: Vec<&str> =
@@ -378,7 +380,7 @@ fn select_node(nodes: &[Node], path: &Path, flags: &Flags) -> Result<Node, Inval
     Ok(Node { id, client, peer, http, data_dir: None })
 }
 
-/// The members to ask to join. Errors: an invalid address; flags that do not fit together.
+/// The members to which a join request is sent. Errors: an invalid address; conflicting flags.
 fn join_addresses(flags: &Flags) -> Result<Vec<Address>, Invalid> {
     if flags.learner && flags.join.is_empty() {
         return Err(Invalid::without_location("--learner needs --join: it is for a node that joins a cluster"));
@@ -434,7 +436,7 @@ impl Invalid {
         Self { file: Some(file.into()), line, rule: rule.into() }
     }
 
-    /// The line of the file that is wrong, from 1; `None` if the mistake is in no single line.
+    /// The line of the file that is wrong, from 1; `None` if the error is not tied to one line.
     pub fn line(&self) -> Option<usize> {
         self.line
     }

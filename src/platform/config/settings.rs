@@ -31,9 +31,9 @@ pub(crate) struct AuthSettings {
 /// The settings of an `[[auth.jwt]]` that [`JwtIssuer`](super::JwtIssuer) does not hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct IssuerSettings {
-    /// The accepted values of the header `typ`; empty: any.
+    /// The accepted values of the header `typ`; if empty, any type except those of refresh tokens.
     pub(crate) token_types: Vec<String>,
-    /// Whether an address counts as verified if the token has no `email_verified`.
+    /// Whether an email address counts as verified if the token has no `email_verified`.
     pub(crate) assume_email_verified: bool,
     /// In the order of the issuer's rules.
     pub(crate) rules: Vec<RuleSettings>,
@@ -76,8 +76,8 @@ impl Settings {
         self.dns_zone.as_deref()
     }
 
-    /// The name of a setting that is in use, and that the [`Config`] alone would lose.
-    pub(super) fn beyond_config(&self) -> Option<&'static str> {
+    /// The name of a setting that is in use but that [`Config`] has no field for, if there is one.
+    pub(super) fn unsupported_by_config(&self) -> Option<&'static str> {
         let AuthSettings { common_names, shared_bundles, issuers } = &self.auth;
         let mut rules = issuers.values().flat_map(|issuer| &issuer.rules);
         let in_use = [

@@ -1,7 +1,7 @@
 //! `[tls]` and `[auth]`: the certificates (mutual TLS) and tokens that authenticate nodes and callers.
 //!
-//! This has only the paths. `security` reads the files, and reads them again when they change. The file describes all nodes,
-//! so `{node}` in a path stands for the id of the node that reads it.
+//! This module handles only the paths. `security` reads the files, and reads them again when they change. The file
+//! describes all nodes, so `{node}` in a path stands for the id of the node that reads it.
 
 use std::path::{Path, PathBuf};
 
@@ -17,7 +17,7 @@ use super::{
 /// Stands for the node's id in a path.
 const NODE_PLACEHOLDER: &str = "{node}";
 
-/// The files of one node.
+/// The TLS and authentication settings of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tls {
     /// The CA's certificates, in PEM. A certificate that it has signed is accepted. Empty if only trust domains are trusted.
@@ -98,7 +98,7 @@ pub(super) fn read(
     let key = path("key", &tls.key)?;
     for (name, text) in [("cert", &tls.cert), ("key", &tls.key)] {
         if nodes > 1 && !text.get_ref().contains(NODE_PLACEHOLDER) && Path::new(text.get_ref()).is_relative() {
-            // An absolute path may be another file on each machine.
+            // Absolute paths are exempt, since one may refer to a different file on each machine.
             let rule = format!(
                 "each node needs its own {name}: put {NODE_PLACEHOLDER} into the path, like tls/node-{NODE_PLACEHOLDER}.crt"
             );
@@ -133,7 +133,7 @@ fn check_needs_no_tls(source: &Source<'_>, auth: &AuthTable) -> Result<(), Inval
     }
 }
 
-/// A path, which is relative to the configuration file.
+/// Resolves a path relative to the directory of the configuration file.
 pub(super) fn file_path(source: &Source<'_>, name: &str, text: &Spanned<String>) -> Result<PathBuf, Invalid> {
     if text.get_ref().is_empty() {
         return Err(source.invalid(&text.span(), format!("{name} must not be empty")));
@@ -152,7 +152,7 @@ impl Tls {
         self.tokens.is_some() || !self.jwt.is_empty()
     }
 
-    /// The files of this node.
+    /// Replaces `{node}` in all paths with the id of a node.
     pub(super) fn for_node(self, id: u64) -> Self {
         let substitute = |path: PathBuf| match path.to_str() {
             Some(text) if text.contains(NODE_PLACEHOLDER) => text.replace(NODE_PLACEHOLDER, &id.to_string()).into(),

@@ -51,8 +51,8 @@ pub trait Disk: Send + Sync + 'static {
     fn unreserved_bytes(&self, path: &Path) -> io::Result<u64> {
         self.available_bytes(path)
     }
-    /// Releases a part of the reserve on the file system of `path`, for files that are not written through this disk. False if no
-    /// more of it may be released for them.
+    /// Releases a part of the reserve on the file system of `path`, for files that are not written through this disk.
+    /// False if no more of the reserve may be released for such files.
     fn give_way(&self, path: &Path) -> bool {
         let _ = path;
         false
@@ -75,7 +75,7 @@ pub trait Disk: Send + Sync + 'static {
         let _ = (one, other);
         Ok(true)
     }
-    /// The keys for the files on this disk, if it has any. A disk that wraps another must pass them on.
+    /// The keys for the files on this disk, if it has any. A disk that wraps another must forward this call.
     fn keyring(&self) -> Option<&Keyring> {
         None
     }

@@ -1,5 +1,5 @@
-//! A read-only view of a disk: writes succeed but have no effect. It lets code that opens and repairs files do a dry run, for its
-//! findings only.
+//! A read-only view of a disk: writes succeed but have no effect. It lets code that opens and repairs files do a dry
+//! run, which only reports the problems that it finds.
 
 use std::{io, path::Path, sync::Arc};
 
@@ -9,7 +9,7 @@ use crate::encryption::Keyring;
 #[doc(hidden)] // Released name.
 pub use self::ReadOnlyDisk as Untouched;
 
-/// A disk that passes reads on and silently drops all writes.
+/// A disk that forwards reads and silently drops all writes.
 pub struct ReadOnlyDisk(pub Arc<dyn Disk>);
 
 /// A file that is only read; `None` for one that would have been created.

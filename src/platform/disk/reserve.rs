@@ -18,7 +18,8 @@ use meshstore_api::error::is_disk_full;
 use super::{Disk, File, OpenMode};
 use crate::encryption::Keyring;
 
-/// Bytes that are released at once. Other programs may take what is not needed.
+/// Bytes that are released at a time. It is small, since other programs may take any released space that the write does
+/// not use.
 const RELEASE_BYTES: u64 = 1 << 20;
 /// The smallest refill, unless less than this is missing. In bytes.
 const MIN_REFILL_BYTES: u64 = 64 << 10;
@@ -31,19 +32,19 @@ struct ReserveFile {
     file: PathBuf,
     /// The intended size of the reserve, in bytes.
     target_bytes: u64,
-    changing: Mutex<()>,
+    resize_lock: Mutex<()>,
 }
 
 impl Reserve {
     /// Creates a reserve that holds only what the file owns already, until [`refill`](Self::refill).
     pub fn new(disk: Arc<dyn Disk>, file: PathBuf, target_bytes: u64) -> Self {
-        Self(Arc::new(ReserveFile { disk, file, target_bytes, changing: Mutex::default() }))
+        Self(Arc::new(ReserveFile { disk, file, target_bytes, resize_lock: Mutex::default() }))
     }
 
     /// Refills the reserve, as far as there is free space.
     pub fn refill(&self) -> io::Result<()> {
-        let ReserveFile { disk, file, target_bytes, changing } = &*self.0;
-        let _guard = changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let ReserveFile { disk, file, target_bytes, resize_lock } = &*self.0;
+        let _guard = resize_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let reserved = disk.allocated(file)?;
         if reserved > *target_bytes {
             return disk.allocate(file, *target_bytes);
@@ -72,13 +73,14 @@ impl ReserveFile {
 
     /// Releases a piece of the reserve, but keeps at least `keep_bytes` bytes. Returns whether anything was released.
     fn release(&self, keep_bytes: u64) -> bool {
-        let _guard = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.resize_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let reserved = self.disk.allocated(&self.file).unwrap_or_default();
         reserved > keep_bytes
             && self.disk.allocate(&self.file, reserved.saturating_sub(RELEASE_BYTES).max(keep_bytes)).is_ok()
     }
 
-    /// Repeats an operation that finds no space, until it succeeds or the reserve is empty.
+    /// Retries an operation that fails for lack of space, releasing a piece of the reserve each time, until it succeeds
+    /// or the reserve is empty.
     fn retry_on_full<T>(&self, mut attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         loop {
             match attempt() {

@@ -1,9 +1,9 @@
 //! AES-256-GCM, and the choice of its nonces.
 //!
-//! A nonce must never be used twice with one key. None here depends on anything that is stored, so a crash, a restore or a copied
-//! directory cannot repeat one. It is either
+//! A nonce must never be used twice with one key. No nonce here depends on stored state, so a crash, a restore or a
+//! copied directory cannot repeat one. A nonce is either
 //!
-//! * *numbered*, under a key that encrypts only in the process that has made it; or
+//! * *numbered*, under a key that encrypts only in the process that generated it; or
 //! * *random*, under a key that later processes use, too. Such a key encrypts far fewer than the 2^32 messages that are safe.
 //!
 //! Random bytes come from the kernel each time, never from [`Clock`](crate::Clock), which a simulation makes repeatable.
@@ -44,13 +44,13 @@ impl DataKey {
         Ok(Self(LessSafeKey::new(key)))
     }
 
-    /// Appends the ciphertext of a message and its tag to `out`. Only for a key that this process has made, and never twice with
-    /// one `number`. `context` is authenticated, but not stored.
+    /// Appends the ciphertext of a message and its tag to `out`. Use it only with a key that this process generated,
+    /// and never twice with the same `number`. `context` is authenticated, but not stored.
     pub fn encrypt_numbered(&self, number: u64, context: &[u8], plain: &[u8], out: &mut Vec<u8>) -> Result<(), Fault> {
         self.append(numbered(number), context, plain, out)
     }
 
-    /// Decrypts such a message in place; `None` if it is not what was encrypted.
+    /// Decrypts a message from `encrypt_numbered` in place; `None` if authentication fails.
     pub fn decrypt_numbered<'m>(&self, number: u64, context: &[u8], message: &'m mut [u8]) -> Option<&'m [u8]> {
         Some(self.0.open_in_place(numbered(number), Aad::from(context), message).ok()?)
     }
@@ -64,7 +64,7 @@ impl DataKey {
         Ok(message)
     }
 
-    /// Decrypts such a message; `None` if it is not what was encrypted.
+    /// Decrypts a message from `encrypt`; `None` if authentication fails.
     pub fn decrypt(&self, message: &[u8]) -> Option<Vec<u8>> {
         let (nonce, rest) = message.split_first_chunk()?;
         let mut plain = rest.to_vec();
@@ -116,7 +116,7 @@ impl WrappedKey {
     pub const BYTES: usize = NONCE_BYTES + size_of::<Secret>() + TAG_BYTES;
 }
 
-/// A key of the operator. It encrypts data keys and nothing else.
+/// A key that the operator supplies. It encrypts data keys and nothing else.
 pub(super) struct MasterKey {
     id: KeyId,
     wrapping: DataKey,

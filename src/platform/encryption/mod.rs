@@ -6,7 +6,7 @@
 //!
 //! Code that writes files gets the [`Keyring`] from its [`Disk`](crate::Disk::keyring). `store/encryption` has the formats.
 //!
-//! Invariant: no type here can be printed or exposes its secret, and no error includes the content of a key source.
+//! Invariant: no type here prints or exposes its secret, and no error includes the content of a key source.
 
 mod cipher;
 mod disk;
@@ -29,7 +29,7 @@ use crate::{
 };
 
 const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// A key service may charge for each request, and audits it.
+/// Much longer than for a file, since a key service may bill and audit each request.
 const COMMAND_CHECK_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The public name of a master key. It is derived from the key, and reveals nothing about it.
@@ -46,18 +46,18 @@ impl fmt::Display for KeyId {
 pub struct Keyring {
     source: MasterKeySource,
     encrypts: bool,
-    /// The current one first; never empty.
+    /// The current key comes first. Never empty.
     keys: ArcSwap<Vec<Arc<MasterKey>>>,
 }
 
 impl Keyring {
-    /// Reads the keys that a configuration names, which may take as long as its command does. From then on this process leaves no
-    /// core dump.
+    /// Reads the keys that a configuration names, which may block for as long as its key command runs. From then on
+    /// this process leaves no core dump.
     pub fn open(config: &Encryption) -> Result<Self, Fault> {
         Self::read(config.keys.clone(), config.on)
     }
 
-    /// Like [`Keyring::open`], for keys that only open files.
+    /// Like [`Keyring::open`], for keys that only decrypt existing files.
     pub fn for_reading(source: MasterKeySource) -> Result<Self, Fault> {
         Self::read(source, false)
     }
@@ -67,7 +67,7 @@ impl Keyring {
         Ok(Self { source, encrypts, keys: ArcSwap::from_pointee(keys.into_iter().map(Arc::new).collect()) })
     }
 
-    /// Another keyring, with the keys that the source has now.
+    /// Reads the source again, and returns a new keyring with its current keys.
     pub fn read_again(&self) -> Result<Self, Fault> {
         Self::read(self.source.clone(), self.encrypts)
     }
@@ -112,7 +112,7 @@ impl Keyring {
         self.keys.load().first().filter(|_| self.encrypts).map(|key| key.new_data_key()).transpose()
     }
 
-    /// Unwraps the key of a file; `None` if no key here has wrapped it.
+    /// Unwraps the key of a file; `None` if it was not wrapped by a key of this keyring.
     pub fn unwrap_key(&self, wrapped: &WrappedKey) -> Option<DataKey> {
         self.keys.load().iter().find(|key| key.id() == wrapped.master)?.unwrap_key(wrapped)
     }
@@ -125,7 +125,7 @@ impl Environment {
         Self { disk: Arc::new(KeyedDisk { disk: Arc::clone(&self.disk), keyring }), ..self.clone() }
     }
 
-    /// This environment with the keys that a configuration names, if it does; see [`Keyring::open`].
+    /// This environment with the keys that `config` names, if it is given; see [`Keyring::open`].
     pub fn with_encryption(&self, config: Option<&Encryption>) -> Result<Self, Fault> {
         config.map_or_else(|| Ok(self.clone()), |config| Ok(self.with_keyring(Keyring::open(config)?)))
     }

@@ -28,7 +28,7 @@ use crate::{config::MasterKeySource, os};
 const MAX_BYTES: u64 = 64 << 10;
 /// How long a command may take.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often it is polled for its exit, since `Child` cannot wait with a timeout.
+/// How often the command is polled for its exit, since `Child` cannot wait with a timeout.
 const COMMAND_POLL: Duration = Duration::from_millis(5);
 
 /// Generates a master key. Returns its id, and its line for a key file.

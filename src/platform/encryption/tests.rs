@@ -64,7 +64,7 @@ fn the_first_key_wraps_and_every_key_unwraps() {
     assert_eq!(both.new_data_key().unwrap().unwrap().1.master, new_id);
     assert!(from_file(new).unwrap().unwrap_key(&wrapped).is_none());
 
-    // As a copy of the directory would: the same key, from the same state.
+    // Unwraps the same key again, as a node with a copy of the directory would.
     let copy = both.unwrap_key(&wrapped).unwrap();
     assert_eq!(copy.decrypt(&message).unwrap(), b"secret");
     assert_ne!(copy.encrypt(b"secret").unwrap()[..NONCE_BYTES], message[..NONCE_BYTES]);

@@ -1,6 +1,6 @@
 //! A network whose listeners bind one IP address, regardless of the requested host.
 //!
-//! In a container, or behind address translation, others reach a node at a host that is not an address of its own machine.
+//! In a container, or behind NAT, others reach a node at a host that is not an address of its own machine.
 
 use std::{
     io,

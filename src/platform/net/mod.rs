@@ -94,7 +94,7 @@ pub struct Connection {
     pub proof: Proof,
     /// Sent data that the other end has not read.
     pub unread: Arc<Unread>,
-    /// The number of its watches.
+    /// The number of open watches on the connection.
     pub watches: Arc<AtomicUsize>,
 }
 
@@ -106,13 +106,13 @@ pub struct Io {
     connection: Connection,
     bytes_read: Arc<AtomicU64>,
     retired: Option<BoxFuture<'static, ()>>,
-    cut: Option<MaybeDone<BoxFuture<'static, ()>>>,
+    abort_signal: Option<MaybeDone<BoxFuture<'static, ()>>>,
     /// Counts the connection towards the limit of its listener.
     _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Io {
-    /// A connection over `stream`, with the addresses of its ends as far as known.
+    /// A connection over `stream`, with the addresses of its ends if they are known.
     pub fn new(stream: impl ByteStream + 'static, local: Option<SocketAddr>, remote: Option<SocketAddr>) -> Self {
         Self {
             stream: Box::new(stream),
@@ -121,7 +121,7 @@ impl Io {
             connection: Connection::default(),
             bytes_read: Arc::default(),
             retired: None,
-            cut: None,
+            abort_signal: None,
             _permit: None,
         }
     }
@@ -137,8 +137,8 @@ impl Io {
     }
 
     /// Makes reads fail once the other end is `distrusted`.
-    pub(crate) fn cut_when(self, distrusted: BoxFuture<'static, ()>) -> Self {
-        Self { cut: Some(maybe_done(distrusted)), ..self }
+    pub(crate) fn abort_when(self, distrusted: BoxFuture<'static, ()>) -> Self {
+        Self { abort_signal: Some(maybe_done(distrusted)), ..self }
     }
 
     /// Takes the future that resolves when the other end should be asked to reconnect, with its current certificate.
@@ -161,7 +161,7 @@ impl Io {
         self.remote
     }
 
-    /// Counts the bytes that are read from it.
+    /// A counter of the bytes read from this connection.
     pub fn bytes_read(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.bytes_read)
     }
@@ -183,7 +183,7 @@ impl Connected for Io {
 
 impl AsyncRead for Io {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if self.cut.as_mut().is_some_and(|cut| cut.poll_unpin(cx).is_ready()) {
+        if self.abort_signal.as_mut().is_some_and(|abort_signal| abort_signal.poll_unpin(cx).is_ready()) {
             let reason = "the CA of the peer's certificate was removed";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, reason)));
         }
@@ -325,7 +325,8 @@ pub async fn next_connection(listener: &mut dyn Listener) -> Io {
             Err(error) if is_connection_error(&error) => tracing::debug!(%error, "a connection failed early"),
             Err(error) => {
                 tracing::warn!(%error, "cannot accept connections");
-                // Missing resources such as file descriptors become available without any signal, so the only way is to wait.
+                // Nothing signals when resources such as file descriptors become available again, so this sleeps and
+                // retries.
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }

@@ -1,8 +1,9 @@
 //! Detects slow consumers: connections whose other end does not read its responses.
 //!
-//! Such responses stay in memory. TCP does not show this: an HTTP/2 client may read the connection and respond to pings, and still
-//! never open the flow control window of a call. So whoever hands out pieces of responses records here when each was handed out
-//! and when it was taken. A connection is stuck if a piece waits for too long.
+//! Such responses stay in memory. TCP does not show this: an HTTP/2 client may read the connection and respond to
+//! pings, and still never open the flow control window of a call. So the code that sends a response records here when
+//! each piece was handed to the transport and when it was consumed. A connection is stuck if a piece stays unconsumed
+//! for too long.
 
 use std::{
     collections::BTreeMap,
@@ -15,10 +16,10 @@ use std::{
 
 use tokio::time::Instant;
 
-/// How long a piece of a response may wait.
+/// How long a piece of a response may stay unconsumed.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
-/// The waiting pieces of one connection.
+/// The unconsumed response pieces of one connection.
 #[derive(Debug, Default)]
 pub struct Unread {
     /// When each piece was handed out, by its number. Numbers are ascending.
@@ -29,7 +30,7 @@ pub struct Unread {
 }
 
 impl Unread {
-    /// Records that a piece was handed out. Returns its number.
+    /// Records that a piece was handed to the transport. Returns its number.
     pub fn handed(&self) -> u64 {
         let mut waiting = self.waiting();
         let number = self.next.fetch_add(1, Relaxed);
@@ -38,7 +39,7 @@ impl Unread {
         number
     }
 
-    /// Records that a piece was taken, or is no longer needed.
+    /// Records that a piece was consumed, or is no longer needed.
     pub fn taken(&self, number: u64) {
         let mut waiting = self.waiting();
         waiting.remove(&number);

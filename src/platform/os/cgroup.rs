@@ -41,7 +41,7 @@ impl Mount {
             ["cgroup", _, options, ..] if has_memory(options) => Version::One,
             _ => return None,
         };
-        // The kernel writes a space and a backslash in octal. systemd's names of groups often have the latter.
+        // The kernel writes a space and a backslash in octal. systemd's cgroup names often contain backslashes.
         let mut paths = mount.split(' ').skip(3).map(|path| path.replace("\\040", " ").replace("\\134", "\\"));
         Some(Self { version, group: paths.next()?.into(), directory: paths.next()?.into() })
     }
@@ -65,7 +65,7 @@ impl Mount {
         // "max" does not parse as a number, and so sets no limit.
         let number = |name: &str| read(&group.join(name)).trim().parse::<u64>().ok();
         let limits = match self.version {
-            // The second includes the parents that a container cannot see.
+            // `hierarchical_memory_limit` includes the parent groups that a container cannot see.
             Version::One => [
                 number("memory.limit_in_bytes"),
                 number_after(&read(&group.join("memory.stat")), "hierarchical_memory_limit"),

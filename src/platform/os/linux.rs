@@ -48,7 +48,8 @@ pub(super) fn highest_file_limit(hard_limit: Option<u64>) -> Option<u64> {
     hard_limit
 }
 
-/// The limit on the size of a core dump does not apply if it is piped to a program, such as systemd-coredump.
+/// Needed because the size limit on core dumps does not apply to a dump that is piped to a program, such as
+/// systemd-coredump.
 pub(super) fn hide_memory() -> io::Result<()> {
     Ok(set_dumpable_behavior(DumpableBehavior::NotDumpable)?)
 }

@@ -39,7 +39,7 @@ pub(super) fn allocate(file: &File, length: u64) -> io::Result<()> {
     }
 }
 
-/// rustix offers `F_PREALLOCATE` only together with a change of the length.
+/// Only checks the free space, because rustix offers `F_PREALLOCATE` only together with a change of the file's length.
 pub(super) fn allocate_beyond_end(file: &File, bytes: u64) -> io::Result<()> {
     let space = fstatvfs(file)?;
     if space.f_bavail.saturating_mul(space.f_frsize) < bytes { Err(Errno::NOSPC.into()) } else { Ok(()) }
@@ -49,17 +49,17 @@ pub(super) fn highest_file_limit(hard_limit: Option<u64>) -> Option<u64> {
     Some(hard_limit.map_or(OPEN_MAX, |limit| limit.min(OPEN_MAX)))
 }
 
-/// The limit on the size of a core dump always holds.
+/// Does nothing: on macOS the size limit on core dumps always applies.
 pub(super) fn hide_memory() -> io::Result<()> {
     Ok(())
 }
 
-/// Asking the kernel would need `unsafe` code.
+/// Always `None`, since querying the kernel would need `unsafe` code.
 pub(super) fn resident_bytes() -> Option<u64> {
     None
 }
 
-/// Asking the kernel would need `unsafe` code.
+/// Always `None`, since querying the kernel would need `unsafe` code.
 pub(super) fn memory_limit() -> Option<MemoryLimit> {
     None
 }

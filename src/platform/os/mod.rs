@@ -3,10 +3,11 @@
 //! Linux is for production, macOS for development. `linux.rs` and `macos.rs` have the same items, and each function here says
 //! where macOS does less. Two differences are handled elsewhere:
 //!
-//! * **Syncs.** On macOS `fsync` leaves the data in the drive's cache, and only `F_FULLFSYNC` makes it durable. The standard
-//!   library uses that for both `sync_data` and `sync_all`, so all syncs must go through these two, as those of sled and of backups
-//!   do. SQLite makes its own system calls, and is told by `PRAGMA fullfsync`.
-//! * **The clock that counts sleep** is in [`meshstore_api::uptime`](mod@meshstore_api::uptime), since clients need it, too.
+//! * **Syncs.** On macOS `fsync` leaves the data in the drive's cache, and only `F_FULLFSYNC` makes it durable. The
+//!   standard library uses that for both `sync_data` and `sync_all`, so all syncs must go through these two, as those
+//!   of sled and of backups do. SQLite makes its own system calls, and is configured with `PRAGMA fullfsync`.
+//! * **The clock that keeps running during a suspend** is in [`meshstore_api::uptime`](mod@meshstore_api::uptime),
+//!   since clients need it, too.
 
 #[cfg(target_os = "linux")]
 mod cgroup;
@@ -103,8 +104,8 @@ pub(crate) fn allocate(file: &File, length: u64) -> io::Result<()> {
     system::allocate(file, length)
 }
 
-/// Gives a file disk blocks for `bytes` beyond its end, without changing its length. On macOS it only checks that so much is
-/// free, so another program can still take the space.
+/// Gives a file disk blocks for `bytes` beyond its end, without changing its length. On macOS it only checks that this
+/// much space is free, so another program can still take the space.
 ///
 /// Errors: the disk is full; `Unsupported` if the file system cannot do it.
 pub fn allocate_beyond_end(file: &File, bytes: u64) -> io::Result<()> {
@@ -139,8 +140,8 @@ pub fn restart_path() -> io::Result<PathBuf> {
     system::restart_path()
 }
 
-/// Has this process killed with SIGKILL when its parent ends, also after an `exec`. The parent may have ended already, so the
-/// caller must check afterwards that it still has the parent that it expects.
+/// Arranges for this process to be killed with SIGKILL when its parent exits, even after an `exec`. The parent may have
+/// ended already, so the caller must check afterwards that it still has the parent that it expects.
 ///
 /// On Linux the parent is the *thread* that started this process, and the setting belongs to the calling thread: call it on the
 /// main thread. On macOS a helper process checks four times per second.

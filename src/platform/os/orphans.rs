@@ -1,7 +1,7 @@
 //! A substitute for Linux's parent-death signal: a shell that watches a process, and kills it once it has another parent.
 //!
-//! A thread would not do, since it ends with an `exec` and stands still after SIGSTOP. The shell ends with the process that it
-//! watches. It needs only `sh`, `ps` and `sleep`, so it is tested on Linux.
+//! A thread would not do, since it ends with an `exec` and is suspended by SIGSTOP. The shell ends with the process
+//! that it watches. It needs only `sh`, `ps` and `sleep`, so it is tested on Linux.
 
 use std::{
     io,

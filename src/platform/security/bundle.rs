@@ -1,8 +1,8 @@
 //! Trust bundles: reads them, and selects the CAs that may sign for a trust domain.
 //!
-//! A bundle should hold the CAs of one domain, but helpers also write those of all federated domains into one file. Each of them
-//! could then sign for every domain that names the file. So in a file that is recognisably mixed, a CA counts only if it names
-//! the domain in a SPIFFE ID of its own (X509-SVID, 3.2).
+//! A bundle should hold the CAs of one domain, but SPIFFE helper tools may also write the CAs of all federated domains
+//! into one file. Each of them could then sign for every domain that names the file. So in a file that is recognisably
+//! mixed, a CA counts only if it names the domain in a SPIFFE ID of its own (X509-SVID, 3.2).
 
 use std::collections::BTreeSet;
 

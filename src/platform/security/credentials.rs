@@ -54,13 +54,13 @@ pub(super) struct Credentials {
     pub(super) clients: Arc<ServerConfig>,
     /// For the listener of peers, which must have a certificate.
     pub(super) peers: Arc<ServerConfig>,
-    /// For the HTTP listener, which asks for no certificate.
+    /// For the HTTP listener, which requests no client certificate.
     pub(super) http: Arc<ServerConfig>,
     /// For connections to other nodes.
     pub(super) dial: Arc<ClientConfig>,
     /// When this node's certificate expires, in milliseconds since 1970.
     pub(super) until_ms: u64,
-    /// By when it should have been replaced, if that is done automatically.
+    /// The time by which this node's certificate should have been renewed, if it is renewed automatically.
     pub(super) renew_by_ms: Option<u64>,
     is_svid: bool,
     /// This node's certificate, and those of intermediate CAs.
@@ -129,7 +129,8 @@ impl Credentials {
         })
     }
 
-    /// Whether those who connect to this host accept the node's certificate. They recognise an SVID by its ID instead.
+    /// Whether the node's certificate is valid for this host. An SVID always is, since callers verify its SPIFFE ID
+    /// instead of the host.
     pub(super) fn is_valid_for(&self, host: &str) -> bool {
         if self.is_svid {
             return true;
@@ -181,7 +182,7 @@ pub(super) fn describe_certificate_error(error: &CertificateError) -> String {
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
             "is not for the host that was called".into()
         }
-        // A refusal by `Trust`, which has described it.
+        // `Trust` has refused the certificate, and the error already holds its description.
         CertificateError::Other(OtherError(reason)) if reason.is::<io::Error>() => reason.to_string(),
         CertificateError::Other(OtherError(error)) => format!("cannot be used: {error}"),
         error => format!("cannot be used: {error}"),
@@ -218,8 +219,8 @@ pub(super) fn certified(certificate: &CertificateDer<'_>) -> Certified {
     Certified { name: name_of(&parsed).unwrap_or_default(), until_ms }
 }
 
-/// The principal among the alternative names; `None` unless there is exactly one. Without any alternative names, the common name is
-/// that of a service.
+/// The principal among the alternative names; `None` unless there is exactly one. If the certificate has no alternative
+/// names at all, its common name is used as a service name.
 fn name_of(certificate: &X509Certificate<'_>) -> Option<String> {
     if certificate.subject_alternative_name().ok()?.is_none() {
         return common_name(certificate);

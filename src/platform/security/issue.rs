@@ -39,7 +39,7 @@ pub struct Issued {
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     der: CertificateDer<'static>,
-    /// All CAs of its file.
+    /// All CA certificates in the file that this CA was read from.
     trusted: Vec<CertificateDer<'static>>,
     until_ms: u64,
 }
@@ -119,8 +119,8 @@ impl Authority {
         self.sign(&params)
     }
 
-    /// Issues a certificate for the principal and the hosts of an earlier one, which may have expired. Errors: no CA of the
-    /// file has signed that one.
+    /// Issues a certificate for the principal and the hosts of an earlier one, which may have expired. Errors: no CA in
+    /// this CA's file has signed the earlier certificate.
     pub fn renew(&self, cert: &str, now_ms: u64, lifetime: Duration) -> Result<Issued, String> {
         let der = CertificateDer::from_pem_slice(cert.as_bytes()).map_err(|_| "it is not a certificate in PEM")?;
         if !self.trusted.iter().any(|ca| is_signed_by(&der, ca)) {
@@ -132,12 +132,12 @@ impl Authority {
         }
     }
 
-    /// Whether it has signed a certificate, which may have expired.
+    /// Whether this CA has signed a certificate, which may have expired.
     pub fn has_signed(&self, cert: &str) -> bool {
         CertificateDer::from_pem_slice(cert.as_bytes()).is_ok_and(|der| is_signed_by(&der, &self.der))
     }
 
-    /// Its own certificate, in PEM.
+    /// This CA's own certificate, in PEM.
     pub fn certificate(&self) -> String {
         let lines: String = self.der.chunks(48).map(|line| BASE64_STANDARD.encode(line) + "\n").collect();
         format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n")

@@ -61,7 +61,7 @@ impl PeerChain {
     }
 
     /// Limits the lifetime of the connection on which the chain was presented.
-    pub(super) fn limit(self, io: Io) -> Io {
+    pub(super) fn limit_lifetime(self, io: Io) -> Io {
         match io.proof() {
             Proof::Plain | Proof::Encrypted => io,
             // Ask for a reconnect, or a client that has since obtained a valid certificate would be refused forever.
@@ -71,7 +71,7 @@ impl PeerChain {
                 // A client that reconnects with the same certificate is asked again; the minimum prevents a busy loop.
                 let lifetime = (remaining - RECONNECT_BEFORE.min(remaining / 4)).max(Duration::from_secs(1));
                 let retired = timeout(lifetime, self.clone().distrusted()).map(drop);
-                io.retire_when(retired.boxed()).cut_when(self.permanently_distrusted().boxed())
+                io.retire_when(retired.boxed()).abort_when(self.permanently_distrusted().boxed())
             }
         }
     }

@@ -1,8 +1,8 @@
-//! Tokens that users get for their passwords.
+//! Login tokens, which users get in exchange for their passwords.
 //!
-//! The slow hash of a password is the seed of an Ed25519 key, of which the cluster stores only the public half. A login derives
-//! the key again, and signs a token with it. So a login writes nothing, every node can verify its token, a new password
-//! invalidates all tokens, and whoever reads a disk or a backup cannot make one.
+//! The slow hash of a password is the seed of an Ed25519 key, of which the cluster stores only the public half. A login
+//! derives the key again, and signs a token with it. So a login writes nothing, every node can verify its token, a new
+//! password invalidates all tokens, and access to a disk or a backup is not enough to forge a token.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use meshstore_api::{Error, Result, model::principal::LOGIN_TOKEN_PREFIX};
@@ -17,7 +17,7 @@ pub struct Claims {
     pub user: String,
     /// A node that has applied this revision knows the user.
     pub revision: u64,
-    /// In milliseconds since 1970.
+    /// When the token was issued, in milliseconds since 1970.
     pub issued_at_ms: u64,
 }
 
@@ -71,7 +71,7 @@ impl LoginToken {
         Some(Self { claims, signature: *signature })
     }
 
-    /// Whether it was made with the password of this key.
+    /// Whether the token was signed with the password that belongs to this public key.
     pub fn is_signed_by(&self, public_key: &[u8]) -> bool {
         UnparsedPublicKey::new(&ED25519, public_key).verify(&self.claims.encode(), &self.signature).is_ok()
     }

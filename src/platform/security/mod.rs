@@ -1,13 +1,14 @@
 //! Authentication of callers, and encryption of connections: mutual TLS and bearer tokens.
 //!
-//! * **Connections**: [`Security::net`] puts TLS around a network (`net.rs`). Nodes authenticate each other by certificates of
-//!   one CA, which name them (`credentials.rs`). The gate for peers requires that the certificate is for the node that the
-//!   call names, so a stolen certificate gives access as one node only. Clients have a certificate or send a token (`tokens.rs`).
+//! * **Connections**: [`Security::net`] puts TLS around a network (`net.rs`). Nodes authenticate each other by
+//!   certificates of one CA, which name them (`credentials.rs`). The peer server requires that the certificate is for
+//!   the node that the call names, so a stolen certificate gives access as one node only. Clients have a certificate or
+//!   send a token (`tokens.rs`).
 //! * **Callers**: [`Security::identify`] determines the [`Identity`] of a call.
 //! * **Identities of other systems**: certificates of SPIFFE (`spiffe.rs`, `bundle.rs`, `trust.rs`) and tokens of other issuers
 //!   ([`jwt`]) become principals by the rules of the configuration.
-//! * **Kinds of callers**: `caller_kind.rs` refuses unknown callers, and peer calls of clients. Permissions (RBAC) are checked
-//!   in `server/execution/permissions.rs`.
+//! * **Kinds of callers**: `caller_kind.rs` refuses unknown callers, and peer calls made by clients. Permissions (RBAC)
+//!   are checked in `server/execution/permissions.rs`.
 //! * **Certificates**: `issue.rs` is the CA behind `meshstore security`.
 //! * **Rotation**: `reload.rs` reloads certificates and tokens while the node runs, and `lifetime.rs` ends outdated connections.
 //!
@@ -137,14 +138,15 @@ impl Security {
     /// The caller, given the proof of its connection and its headers. A token takes precedence over a certificate,
     /// which may belong to a gateway or to another system.
     ///
-    /// Errors: `Unauthenticated`; `Unavailable` if a token's key is unknown, and its issuer cannot be asked.
+    /// Errors: `Unauthenticated`; `Unavailable` if a token's key is unknown, and its issuer cannot be reached.
     pub fn identify(&self, proof: &Proof, headers: &HeaderMap) -> Result<Arc<Identity>> {
         if *proof == Proof::Plain {
             return Err(Error::Unauthenticated("this node speaks TLS only".into()));
         }
         let now_ms = self.clock.wall_ms();
         let identity = match (bearer_token(headers), proof) {
-            // A `tokens.toml` that was written by hand may list any text.
+            // The token file is checked first, since a hand-written `tokens.toml` may list a token that looks like a
+            // JWT.
             (Some(token), _) if jwt::is_jwt(token) && self.tokens.load().find(token).is_none() => {
                 return self.issuers.identify(token, now_ms);
             }

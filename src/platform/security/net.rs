@@ -1,15 +1,16 @@
-//! TLS as a [`Net`] around another one. Code that listens or connects through it does not need to know about TLS.
+//! A [`Net`] that wraps another one in TLS. Code that listens or connects through it does not need to know about TLS.
 //!
 //! tonic's own TLS is not used: its certificates cannot be replaced while it runs, and connections between peers do not go
 //! through it.
 //!
-//! Each connection carries a [`Proof`] of how its other end was authenticated, which is evaluated for each call: by the gate for
-//! peers, and before the services. Handshakes run concurrently, each with a time limit, so a slow caller delays nobody.
+//! Each connection carries a [`Proof`] of how its other end was authenticated, which is evaluated for each call: by the
+//! peer server, and before a client's call reaches a service. Handshakes run concurrently, each with a time limit, so a
+//! slow caller delays nobody.
 //!
-//! Nothing is served in plain text, but callers who use it are told why. A gRPC client gets a connection with [`Proof::Plain`],
-//! on which each call is refused with the reason before anything is read. Most clients show such a reason, while
-//! they would treat a closed connection as a reason to retry. A peer gets an HTTP/2 frame that closes the connection with
-//! INADEQUATE_SECURITY, everybody else an HTTP/1 response.
+//! Nothing is served in plain text, but callers that try it get an explanation. A gRPC client gets a connection with
+//! [`Proof::Plain`], on which each call is refused with the reason before anything is read. Most clients show such a
+//! reason, while they would treat a closed connection as a reason to retry. A peer gets an HTTP/2 frame that closes the
+//! connection with INADEQUATE_SECURITY, everybody else an HTTP/1 response.
 
 use std::{
     io,
@@ -98,7 +99,7 @@ impl Net for TlsNet {
                 Proof::Certified(certificate) if matches!(certificate.name.parse(), Ok(Principal::Node(_))) => {}
                 _ => return Err(invalid(format!("the certificate of {address} does not belong to a node"))),
             }
-            Ok(chain.limit(Io::new(stream, local, remote).with_proof(proof)))
+            Ok(chain.limit_lifetime(Io::new(stream, local, remote).with_proof(proof)))
         })
     }
 }
@@ -214,7 +215,7 @@ async fn handshake(mut io: Io, security: &Arc<Security>, callers: Callers) -> io
         security.reload_early().await;
         proof = chain.proof();
     }
-    Ok(chain.limit(Io::new(stream, local, remote).with_proof(proof)))
+    Ok(chain.limit_lifetime(Io::new(stream, local, remote).with_proof(proof)))
 }
 
 /// Tells a caller who does not use TLS that it is required.

@@ -1,8 +1,9 @@
 //! The console's side of OpenID Connect: the authorisation code flow with PKCE (RFC 7636).
 //!
-//! [`RelyingParty::start`] makes the URL at which the user logs in, and [`RelyingParty::finish`] exchanges the provider's code
-//! for an ID token. Nothing is kept in between: the browser holds the verifier under the `state`, and the nonce is derived from
-//! the verifier. So a code, and the token for it, serve only the browser that started the login.
+//! [`RelyingParty::start`] makes the URL at which the user logs in, and [`RelyingParty::finish`] exchanges the
+//! provider's code for an ID token. Nothing is kept in between: the browser holds the verifier under the `state`, and
+//! the nonce is derived from the verifier. So a code, and the token for it, are usable only by the browser that started
+//! the login.
 //!
 //! Access tokens and refresh tokens are not used. A login lasts as long as its ID token.
 
@@ -27,7 +28,7 @@ use crate::config::Oidc;
 
 /// Max login requests that wait for the provider. Their callers are not authenticated yet.
 const MAX_WAITING: usize = 16;
-/// Max characters of a provider's error that are passed on.
+/// Max characters of a provider's error that are returned to the caller.
 const MAX_ERROR_CHARS: usize = 500;
 /// Largest file with a client secret, in bytes.
 const SECRET_BYTES: u64 = 64 << 10;
@@ -185,8 +186,8 @@ fn check_id_token(claims: &Map<String, Value>, client_id: &str, verifier: &str) 
     Ok(())
 }
 
-/// The form of a request for tokens. It names only a public client (RFC 6749, 4.1.3): one with a secret is named in the header, and
-/// some providers refuse both at once.
+/// The form body of a token request. It includes `client_id` only for a public client (RFC 6749, 4.1.3): a client with
+/// a secret is identified in the header, and some providers refuse both at once.
 fn token_form(config: &Oidc, code: &str, verifier: &str, redirect_uri: &str) -> String {
     form_urlencoded::Serializer::new(String::new())
         .append_pair("grant_type", "authorization_code")
@@ -197,8 +198,8 @@ fn token_form(config: &Oidc, code: &str, verifier: &str, redirect_uri: &str) -> 
         .finish()
 }
 
-/// A request for tokens, without its form. A client with a secret authenticates by `client_secret_basic`, which every provider
-/// must accept. The file is read each time, so that the secret can be rotated.
+/// Builds a token request, without its form body. A client with a secret authenticates by `client_secret_basic`, which
+/// every provider must accept. The file is read each time, so that the secret can be rotated.
 fn token_request(config: &Oidc, issuer: &Issuer, endpoint: Url) -> Result<RequestBuilder, String> {
     let request = client(&issuer.config, endpoint.as_str())?
         .post(endpoint)

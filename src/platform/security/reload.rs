@@ -1,10 +1,10 @@
 //! Hot reload of TLS certificates and tokens, so that they can be rotated without a restart.
 //!
-//! Files are read again every two seconds and on SIGHUP, and compared by content: tools that replace them (`mv`, a mounted
-//! secret) do not always change the time of modification. Certificates and tokens are replaced independently, so an error in one
-//! does not block the other. If new content is invalid, the old one stays in use, and the log says so. A token is valid until a
-//! file without it was read. Certificates are verified when a connection opens, and their expiry with each call. `lifetime.rs`
-//! says what becomes of open connections.
+//! Files are read again every two seconds and on SIGHUP, and compared by content: tools that replace them (`mv`, a
+//! mounted secret) do not always change the time of modification. Certificates and tokens are replaced independently,
+//! so an error in one does not block the other. If the new content is invalid, the old content stays in use, and an
+//! error is logged. A token stays valid until a file without it has been read. Certificates are verified when a
+//! connection opens, and their expiry with each call. `lifetime.rs` describes what happens to open connections.
 
 use std::{
     fs::File,
@@ -33,12 +33,13 @@ use crate::{
 
 /// How often the files are read.
 pub(super) const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
-/// How long files may disagree before that is logged. A certificate and its key are replaced one after the other.
+/// How long the files may be inconsistent before that is logged. A certificate and its key are replaced one after the
+/// other.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// How long a handshake waits for the files. If reading them hangs, connections must still open.
 const EARLY_RELOAD_TIMEOUT: Duration = Duration::from_millis(100);
 /// From this long before the node's certificate expires, the log warns once a day.
-pub(super) const WARN_MS: u64 = 30 * DAY_MS;
+pub(super) const EXPIRY_WARNING_MS: u64 = 30 * DAY_MS;
 pub(super) const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 /// Largest file with certificates or a key, in bytes.
 const PEM_BYTES: u64 = 1 << 20;
@@ -55,7 +56,7 @@ pub(super) struct FileContents {
 pub enum Reloaded {
     /// The named part (certificates or tokens) was replaced.
     Taken(&'static str),
-    /// The new content has this problem, so the old one stays in use.
+    /// The new content has this problem, so the old content stays in use.
     Kept(String),
 }
 
@@ -101,8 +102,8 @@ impl Security {
         Ok(true)
     }
 
-    /// Keeps the previous content of broken bundles only. Otherwise a broken bundle of another domain would block the renewal of
-    /// this node's SVID.
+    /// Switches to the new files, except that each broken bundle keeps its previous content. Otherwise a broken bundle
+    /// of another domain would block the renewal of this node's SVID.
     fn use_all_but_broken_bundles(&self) -> Result<bool, String> {
         let mut bundles = self.credentials().pem.bundles.clone();
         for (bundle, domain) in bundles.iter_mut().zip(&self.files.spiffe) {
@@ -115,8 +116,8 @@ impl Security {
             .or_else(|_| self.use_certificates(&read_pem_with(&self.files, self.credentials().pem.bundles.clone())?))
     }
 
-    /// Reads the certificates ahead of time, since the other end of a connection may have got a new CA a moment earlier. The
-    /// next regular reload logs the result.
+    /// Reloads the certificates before the next regular reload is due, since the other end of a connection may have
+    /// switched to a new CA a moment earlier. The next regular reload logs the result.
     pub(super) async fn reload_early(self: &Arc<Self>) {
         let security = Arc::clone(self);
         let reload = async {
@@ -130,7 +131,7 @@ impl Security {
         let _ = tokio::time::timeout(EARLY_RELOAD_TIMEOUT, reload).await;
     }
 
-    /// Like [`Self::reload`], but leaves out problems that are gone a moment later.
+    /// Like [`Self::reload`], but omits problems that are gone after `SETTLE_TIME`.
     async fn reload_settled(self: &Arc<Self>) -> Vec<Reloaded> {
         let reload = || {
             let security = Arc::clone(self);
@@ -190,7 +191,7 @@ impl Security {
     /// By when this node's certificate should be replaced, in milliseconds since 1970.
     pub fn renew_by_ms(&self) -> u64 {
         let credentials = self.credentials();
-        credentials.renew_by_ms.unwrap_or(credentials.until_ms.saturating_sub(WARN_MS))
+        credentials.renew_by_ms.unwrap_or(credentials.until_ms.saturating_sub(EXPIRY_WARNING_MS))
     }
 }
 

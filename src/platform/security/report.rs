@@ -1,4 +1,5 @@
-//! What a node's connections depend on, for `meshstore doctor`: CAs, tokens, host names, and the files themselves.
+//! The TLS report for `meshstore doctor`, which covers what a node's connections depend on: CAs, tokens, host names,
+//! and the files themselves.
 //!
 //! The report only states facts, which the CLI evaluates. It contains no secrets.
 
@@ -11,7 +12,7 @@ use x509_parser::time::ASN1Time;
 use super::{
     Security,
     credentials::uris,
-    reload::{DAY_MS, WARN_MS},
+    reload::{DAY_MS, EXPIRY_WARNING_MS},
     spiffe::trust_domain_of,
     tokens::Token,
 };
@@ -62,7 +63,7 @@ fn describe(der: &CertificateDer<'_>, is_in_bundle: bool) -> Option<Credential> 
     let lifetime_ms = until_ms.saturating_sub(to_ms(parsed.validity().not_before));
     let is_renewed_automatically =
         is_in_bundle || lifetime_ms <= DAY_MS || uris(&parsed).iter().any(|uri| trust_domain_of(uri).is_some());
-    // Agents usually renew when a half or a third of the time is left.
-    let renew_by_ms = is_renewed_automatically.then(|| until_ms - WARN_MS.min(lifetime_ms / 6));
+    // Agents usually renew when half or a third of the lifetime is left.
+    let renew_by_ms = is_renewed_automatically.then(|| until_ms - EXPIRY_WARNING_MS.min(lifetime_ms / 6));
     Some(Credential { name: parsed.subject().to_string(), expires_at_ms: Some(until_ms), renew_by_ms })
 }

@@ -38,7 +38,8 @@ pub(super) fn check_svid(certificate: &X509Certificate<'_>, id: &str) -> Result<
     Ok(())
 }
 
-/// The identity of a verified SVID, by the first rule that matches. Errors: why it has none.
+/// The identity of a verified SVID, by the first rule that matches. Errors: no rule matches, or the matching rule
+/// refuses the ID.
 pub(super) fn identity(domain: &TrustDomain, svid: &Certified) -> Result<Identity, String> {
     let id = &svid.name;
     for rule in &domain.rules {

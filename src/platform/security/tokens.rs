@@ -1,8 +1,8 @@
 //! Bearer tokens, which authenticate clients without certificates.
 //!
-//! A token is `mst_ID_SECRET`. The file `tokens.toml` has the id, the principal, the expiry and the SHA-256 of the whole token,
-//! but never the token itself. It is a file and not stored in the cluster, because tokens must be known before there is a
-//! cluster, and on a node that has lost it.
+//! A token is `mst_ID_SECRET`. The file `tokens.toml` has the id, the principal, the expiry and the SHA-256 of the
+//! whole token, but never the token itself. It is a file and not stored in the cluster, because tokens must be known
+//! before there is a cluster, and on a node that has lost contact with its cluster.
 //!
 //! A plain hash is sufficient, and argon2 is not needed: the secret is 256 random bits and not chosen by a person, so it cannot
 //! be guessed however fast the hash is. It must also be computed for each call. Looking up a hash does not need constant time,
@@ -42,7 +42,7 @@ pub struct Token {
     pub principal: Principal,
     /// When it was issued, in milliseconds since 1970.
     pub created_ms: u64,
-    /// When it expires, in milliseconds since 1970; `None` if only when it is revoked.
+    /// When it expires, in milliseconds since 1970; `None` if it is valid until it is revoked.
     pub expires_ms: Option<u64>,
     hash: Hash,
 }

@@ -1,4 +1,4 @@
-//! Verifies the certificates of others: which CAs may vouch for which names.
+//! Verifies the certificates of clients and other nodes, and determines which CAs may vouch for which names.
 //!
 //! The name in a certificate selects the CAs: the bundle of its trust domain for a SPIFFE ID, `ca` for all others. They are
 //! never pooled, so a bundle vouches neither for another domain nor for a `meshstore://` name. An SVID need not name a host: its
@@ -243,10 +243,10 @@ impl ServerCertVerifier for Trust {
 #[derive(Debug)]
 pub(super) struct CallerVerifier {
     pub(super) trust: Arc<Trust>,
-    /// Whether a valid certificate is required. If not, any certificate whose key the caller has is accepted. In TLS 1.3 a client
-    /// considers the connection established before the server has verified its certificate. If the handshake failed then, the
-    /// client would only see a lost call, without a reason. So it is admitted, and its calls are refused with the reason. It can do
-    /// no more than a client without a certificate.
+    /// Whether a valid certificate is required. If not, any certificate whose key the caller has is accepted. In TLS
+    /// 1.3 a client considers the connection established before the server has verified its certificate. If the
+    /// handshake failed then, the client would only see a lost call, without a reason. So the client is admitted, and
+    /// its calls are refused with the reason. It can do no more than a client without a certificate.
     pub(super) is_mandatory: bool,
 }
 

@@ -1,8 +1,9 @@
 //! Encrypted files. The keys are those of [`meshstore_platform::encryption`].
 //!
-//! An encrypted file begins with a *key header*: an envelope with the id of a master key, and the file's wrapped data key. Runs,
-//! bases and maps continue in [pages], below their own format. The log encrypts each entry, since it is written in pieces of any
-//! size, each of which must be durable. A file without that header is plain, so both kinds can coexist.
+//! An encrypted file begins with a *key header*: an envelope with the id of a master key, and the file's wrapped data
+//! key. Runs, bases and maps continue in encrypted [pages], a layer beneath their own format. The log encrypts each
+//! entry, since it is written in pieces of any size, each of which must be durable. A file without that header is
+//! plain, so both kinds can coexist.
 //!
 //! The header has a checksum that needs no key. So a missing key is never mistaken for damage, nor damage for a missing key.
 
@@ -24,7 +25,8 @@ use crate::codec::{self, Kind};
 pub const KEY_HEADER_BYTES: usize = codec::HEADER_BYTES + size_of::<KeyId>() + WrappedKey::BYTES;
 /// The flag of an envelope whose payload is encrypted.
 pub const ENCRYPTED: u8 = 1;
-/// A key header is a file header of this version. So releases without encryption ask for an upgrade, and repair nothing.
+/// A key header is a file header of this version. Releases without encryption therefore ask for an upgrade instead of
+/// treating the file as damaged.
 const KEY_HEADER_VERSION: u8 = 2;
 
 /// The key of an encrypted file.
@@ -100,7 +102,8 @@ pub fn create(disk: &dyn Disk, path: &Path) -> Result<Box<dyn File>, Fault> {
     })
 }
 
-/// The content of a file that [`create`] has made, encrypted or not. Errors: those of [`FileKey::read`].
+/// Gives access to the plaintext of a file that [`create`] made, whether or not it is encrypted. Errors: those of
+/// [`FileKey::read`].
 pub fn decrypted(disk: &dyn Disk, file: Box<dyn File>, path: &Path) -> Result<Box<dyn File>, Fault> {
     Ok(match FileKey::read(disk.keyring(), &*file, path)? {
         Some(key) => Box::new(PageReader { file, key: key.data }),
@@ -108,7 +111,7 @@ pub fn decrypted(disk: &dyn Disk, file: Box<dyn File>, path: &Path) -> Result<Bo
     })
 }
 
-/// Opens such a file for reading.
+/// Opens a file that `create` made, for reading.
 pub fn open(disk: &dyn Disk, path: &Path) -> Result<Box<dyn File>, Fault> {
     decrypted(disk, disk.open(path, OpenMode::Read).map_err(|error| Fault::io("opening", path, &error))?, path)
 }

@@ -49,7 +49,7 @@ impl File for PageReader {
                 let reason = format!("the encrypted page at byte {} is not what was written", stored_offset(number));
                 return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
             };
-            // Takes as much as fits.
+            // Copies as much as fits into the buffer.
             let _taken = io::Write::write(&mut filled, plain.get(skipped..).unwrap_or_default())?;
             skipped = 0;
         }
@@ -99,7 +99,7 @@ impl Tail {
 }
 
 impl PageWriter {
-    /// For a file that has only its key header, with a new key.
+    /// A writer for a file that so far holds only its key header. `key` must be new.
     pub(super) fn new(file: Box<dyn File>, key: DataKey) -> Self {
         Self { file, key, end: Mutex::new(Some(Tail::default())) }
     }

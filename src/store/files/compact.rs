@@ -1,8 +1,10 @@
-//! Compaction: joins files into fewer, so that a read looks into few of them, and disk usage stays in proportion to the data.
+//! Compaction: joins files into fewer, so that a read has to check few of them, and disk usage stays in proportion to
+//! the data.
 //!
-//! When runs or garbage have reached a share of the [live bytes](super::usage), the runs are [merged into the
-//! base](super::compact_base). So write amplification is a constant factor. On a disk with little space to spare that happens
-//! sooner, at the price of more writing. Writes that outrun the compaction are slowed down, or nothing would bound the space.
+//! When runs or garbage have reached a share of the [live bytes](super::usage), the runs are
+//! [merged into the base](super::compact_base). So write amplification is a constant factor. On a disk with little
+//! spare space compaction starts sooner, at the price of more writing. Writes that outrun the compaction are slowed
+//! down, or nothing would bound the space.
 //!
 //! When there are many small runs, only the newest are joined, as many as keep each file larger than all newer ones together. So a
 //! store that is flushed often but changes little does not rewrite its base again and again. Such a join may interrupt the long work
@@ -27,7 +29,7 @@ use super::{
 };
 use crate::{
     checkpoint::Checkpoint,
-    index::is_resident,
+    index::is_indexed,
     integrity::Audit,
     merge::Merge,
     pace::{DISK_FULL_RETRY, Pace, Progress, STEP_BYTES, pair_bytes},
@@ -38,11 +40,12 @@ use crate::{
 const READERS_POLL: Duration = Duration::from_millis(50);
 /// Bytes that may be written for each step of a compaction that has fallen behind.
 const THROTTLED_STEP_BYTES: u64 = STEP_BYTES as u64 / 8;
-/// The same on a disk that has no space for that rate. Less would hold up a large write for seconds.
+/// Replaces `THROTTLED_STEP_BYTES` when the disk has too little space for that rate. A lower value would stall a large
+/// write for seconds.
 const LOW_SPACE_STEP_BYTES: u64 = THROTTLED_STEP_BYTES / 2;
 /// Readers may pin this many times the spare bytes. Writes are not throttled while a compaction waits for readers, so a margin
 /// of a few memtables may be used up before the readers finish.
-const READERS_SHARE: u64 = 3;
+const PINNED_FACTOR: u64 = 3;
 
 /// How many of the newest runs to join, given the sizes of all (oldest first).
 fn runs_to_join(runs: &[u64], max_runs: usize) -> usize {
@@ -74,7 +77,7 @@ pub(crate) struct Compactor {
     space: SpaceTracker,
     /// Set while the last compaction of the base has lacked space.
     stall: Option<Stall>,
-    /// Whether writes or free space wait for the compaction of the base.
+    /// Whether the compaction of the base is urgent, because it is falling behind the writes or its space is needed.
     is_behind: bool,
     waits_for_readers_since: Option<Duration>,
     _exit: WorkerExitGuard,
@@ -86,16 +89,17 @@ struct BackgroundScrub {
     raw_bytes: u64,
 }
 
-/// Bounds what is written during a compaction of the base. All sizes are before compression.
+/// Bounds the bytes that are written during a compaction of the base. All sizes are before compression.
 struct Backlog {
     max_bytes: u64,
-    /// What the memtables held at the beginning.
+    /// The size of the memtables when the compaction began.
     initial_bytes: u64,
-    /// Whether it began for lack of space.
+    /// Whether the compaction began for lack of space.
     is_tight: bool,
 }
 
-/// Another attempt is pointless until more is free, or the data has changed.
+/// The state in which a compaction ran out of space. A retry is pointless until more space is free or the data has
+/// changed.
 struct Stall {
     revision: u64,
     free_bytes: u64,
@@ -145,7 +149,8 @@ impl Compactor {
         Ok(())
     }
 
-    /// Takes a step of the scrub, if there is one. A snapshot ends it, since that was verified when it was received.
+    /// Takes a step of the scrub, if there is one. Installing a snapshot ends the scrub, since the snapshot was
+    /// verified when it was received.
     fn scrub(&mut self) -> Result<Progress, Fault> {
         let Shared { files, scrubbed_percent, .. } = &*self.shared;
         let Some(mut running) = self.scrub.take() else { return Ok(Progress::Finished) };
@@ -199,8 +204,8 @@ impl Compactor {
         if self.base.is_none() && !self.begin_base_if_due(&set)? {
             next_check = Step::WaitFor(DISK_FULL_RETRY);
         }
-        let taken_runs = self.base.as_ref().map_or(0, |(base, _)| base.runs());
-        let run_sizes: Vec<u64> = set.runs.iter().skip(taken_runs).map(|run| run.bytes).collect();
+        let runs_in_compaction = self.base.as_ref().map_or(0, |(base, _)| base.runs());
+        let run_sizes: Vec<u64> = set.runs.iter().skip(runs_in_compaction).map(|run| run.bytes).collect();
         let count = runs_to_join(&run_sizes, self.shared.options.compact_runs);
         if count > 0 && !self.begin_join(&set, count)? {
             next_check = Step::WaitFor(DISK_FULL_RETRY);
@@ -276,7 +281,8 @@ impl Compactor {
             Outcome::WaitsForReaders => {
                 let now = self.shared.environment.clock.monotonic();
                 let since = waits_since.unwrap_or(now);
-                // Most readers are done after one pause. Writes do not wait for the others.
+                // Most readers finish within one poll interval. Writes are not throttled while the compaction waits for
+                // slower ones.
                 if now >= since + READERS_POLL {
                     self.shared.throttle.lift();
                     self.reclaim_pinned_space(&base)?;
@@ -296,12 +302,12 @@ impl Compactor {
         Ok(next)
     }
 
-    /// Ends the views that keep replaced files, and the transfers of snapshots until the compaction is over, if the disk is about
-    /// to be short and that would prevent it.
+    /// Ends the views that pin replaced files, and makes snapshot transfers fail until the compaction is over. Does so
+    /// only if the disk is about to run short of space and reclaiming these files would prevent that.
     fn reclaim_pinned_space(&self, base: &BaseCompaction) -> Result<(), Fault> {
         let missing = self.shared.min_free_bytes().saturating_sub(self.shared.files.free_bytes()?);
         let reclaimable = self.space.pinned_bytes() + self.usage.garbage_bytes();
-        let is_needed = self.is_nearly_out_of_space(base)? || self.shared.spare_bytes()? < reclaimable / READERS_SHARE;
+        let is_needed = self.is_nearly_out_of_space(base)? || self.shared.spare_bytes()? < reclaimable / PINNED_FACTOR;
         if is_needed && missing <= reclaimable {
             self.shared.end_views_of_replaced_files();
             self.shared.release_unused();
@@ -310,7 +316,8 @@ impl Compactor {
         Ok(())
     }
 
-    /// Lets writes use up their backlog in step with the compaction: a quarter at once, and the rest by its end.
+    /// Releases the write allowance in step with the compaction: a quarter at once, and the rest in proportion to its
+    /// progress.
     fn throttle(&mut self, base: &BaseCompaction, backlog: &Backlog) -> Result<(), Fault> {
         let tables = self.shared.tables.load();
         let in_runs: u64 = tables.files.runs.iter().skip(base.runs()).map(|run| run.map().raw_bytes).sum();
@@ -371,7 +378,7 @@ impl Compactor {
 }
 
 impl Join {
-    /// Returns itself unless it has finished.
+    /// Takes one step. Returns the join, or `None` once it has finished.
     fn step(mut self, shared: &Shared) -> Result<Option<Self>, Fault> {
         let free = shared.files.free_bytes()?;
         if free < shared.options.floor_bytes {
@@ -386,7 +393,7 @@ impl Join {
 
     /// Whether a tombstone must stay: an older file may have the key, or the index, which learns of deletions from the runs.
     fn needs_tombstone(&self, key: &[u8]) -> bool {
-        is_resident(key) || self.older.may_contain(key)
+        is_indexed(key) || self.older.may_contain(key)
     }
 
     fn copy_next_pairs(&mut self) -> Result<Progress, Fault> {

@@ -44,11 +44,11 @@ pub(super) fn needs_reshaping(part: &StoredFile, part_bytes: u64) -> bool {
     part.map().is_coarse || part.map().bytes_before_last_block() > 2 * part_bytes
 }
 
-/// What compactions learn about the disk, and pass on to the next.
+/// Disk space estimates that carry over from one compaction to the next.
 pub(super) struct SpaceTracker {
     /// Doubles whenever a range runs out of space, so that files with large blocks do not fill the disk again and again.
     coarse_growth: u64,
-    /// Files that were replaced, and take space for as long as a view or a snapshot reads them.
+    /// Files that were replaced, but still take space as long as a view or a snapshot reads them.
     replaced: Vec<Weak<StoredFile>>,
 }
 
@@ -81,7 +81,7 @@ pub(super) enum Outcome {
     /// No progress: readers still hold replaced files, and continuing would use up the space that writes need.
     WaitsForReaders,
     Finished,
-    /// It has ended, but has skipped a range when only `free_bytes` were free.
+    /// The compaction has ended, but skipped a range when only `free_bytes` were free.
     OutOfSpace {
         free_bytes: u64,
     },
@@ -99,7 +99,7 @@ pub(super) struct BaseCompaction {
     /// The ranges that are left, in key order. `stage` belongs to the first.
     ranges: VecDeque<KeyRange>,
     stage: Option<Stage>,
-    /// The input of all ranges, and of those that are done, in bytes.
+    /// The input size of all ranges, and of the finished ones, in bytes.
     total_bytes: u64,
     done_bytes: u64,
     /// The lowest free space at which a range was skipped.
@@ -117,7 +117,7 @@ struct KeyRange {
 }
 
 enum Stage {
-    /// Counts live pairs down from the raw bytes that would fit on the disk.
+    /// Checks whether the range fits on the disk, by subtracting the size of each live pair from `max_raw_bytes`.
     Measuring {
         pairs: Merge<Source>,
         max_raw_bytes: u64,
@@ -160,7 +160,7 @@ impl BaseCompaction {
                 || needs_reshaping(part, self.part_bytes)
                 || rewrite.is_old(part)
                 || part.map().scopes.iter().any(|scope| !self.integrity_check.is_live(&scope.prefix))
-                || self.changes(part, &start, end.as_ref())?;
+                || self.has_unmerged_keys(part, &start, end.as_ref())?;
             let is_small = |range: &KeyRange| range.part_bytes() < self.part_bytes / 2;
             match ranges.back_mut().filter(|range| follows_range && is_small(range)) {
                 _ if !is_rewritten => {}
@@ -186,7 +186,7 @@ impl BaseCompaction {
     }
 
     /// Whether a run has a key in `start..end` that the part does not reflect yet.
-    fn changes(&self, part: &StoredFile, start: &Bytes, end: Option<&Bytes>) -> Result<bool, Fault> {
+    fn has_unmerged_keys(&self, part: &StoredFile, start: &Bytes, end: Option<&Bytes>) -> Result<bool, Fault> {
         let first_key = Bytes::copy_from_slice(part.map().first_key());
         let after_last_key = Bytes::from(successor(part.map().last_key()));
         for run in &self.runs {
@@ -206,7 +206,7 @@ impl BaseCompaction {
         Ok(false)
     }
 
-    /// The revision that it brings the base to.
+    /// The revision of the base after this compaction.
     pub(super) fn revision(&self) -> u64 {
         self.checkpoint.revision
     }
@@ -278,8 +278,9 @@ impl BaseCompaction {
         }
     }
 
-    /// Rewriting a part that a reader keeps frees nothing. If the disk has no space for copies of all remaining parts, the spare
-    /// bytes are left to writes instead, which gives the reader the most time.
+    /// Whether to pause until readers release the replaced files. Rewriting a part that a reader pins frees nothing. If
+    /// the disk has no space for copies of all remaining parts, the spare bytes are left to writes instead, which gives
+    /// the reader the most time.
     fn must_wait_for_readers(&self, shared: &Shared, space: &SpaceTracker) -> Result<bool, Fault> {
         let required_bytes = self.remaining_bytes().min(space.pinned_bytes() * PINNED_DIVISOR);
         Ok(required_bytes > 0 && shared.spare_bytes()? < required_bytes + self.headroom_bytes(shared))
@@ -294,7 +295,7 @@ impl BaseCompaction {
         self.total_bytes - self.done_bytes
     }
 
-    /// How the work on a range begins.
+    /// The first stage for a range: copying if it certainly fits on the disk, otherwise measuring.
     fn first_stage(&self, shared: &Shared, space: &SpaceTracker, range: &KeyRange, free_bytes: u64) -> Stage {
         let growth: u64 = range.parts.iter().map(|part| space.rewritten_bytes(part) - part.bytes).sum();
         let max_bytes = self.input_bytes(range) + growth;
@@ -359,7 +360,7 @@ impl BaseCompaction {
     fn commit_range(&mut self, shared: &Shared, space: &mut SpaceTracker, writer: PartWriter) -> Result<(), Fault> {
         let replaced = self.take_range().parts;
         let is_complete = self.ranges.is_empty() && self.skipped_at_free_bytes.is_none();
-        // A start takes the checkpoint from the newest file. If no run is left for that, a new part must record it.
+        // At startup the checkpoint is read from the newest file. If no run remains, a new part must record it.
         let written =
             if is_complete || self.runs.is_empty() { writer.finish_with_checkpoint() } else { writer.finish() };
         let open = |part: NewPart| shared.files.open_new(part.number, part.kind, &self.checkpoint, part.file);

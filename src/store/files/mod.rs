@@ -108,7 +108,7 @@ impl Files {
         self.flushed.subscribe()
     }
 
-    /// A number that no file or index has.
+    /// Allocates an unused number for a file or an index.
     pub(crate) fn new_number(&self) -> u64 {
         self.next_number.fetch_add(1, Ordering::Relaxed)
     }
@@ -123,7 +123,7 @@ impl Files {
         self.directory.join(index_name(self.index_number()))
     }
 
-    /// The number of that index.
+    /// The number of the index that the manifest names.
     pub(crate) fn index_number(&self) -> u64 {
         self.committed().index
     }
@@ -260,7 +260,7 @@ impl Files {
         if written.as_ref().is_err_and(Fault::is_full) {
             return written;
         }
-        // Also after a failure, since the manifest on disk may be the new one.
+        // The files are kept even after a failure, since the manifest on disk may be the new one.
         next.set.newest_first().for_each(|file| file.guard.keep());
         written.inspect_err(|fault| committed.failed = Some(fault.clone()))?;
         for file in committed.set.newest_first().filter(|file| !next.set.contains(file.number)) {

@@ -21,13 +21,13 @@ use super::{
 use crate::checkpoint::Checkpoint;
 
 /// A large base is cut into about this many parts. Each is an open file, and repeats the checkpoint in its header.
-const PARTS: u64 = 32;
+const TARGET_PARTS: u64 = 32;
 /// The smallest part size, in bytes: one block.
 const MIN_PART_BYTES: u64 = 4 << 10;
 
 /// The size at which the parts of a base of `base_bytes` are cut: half a memtable, or more if that would make too many.
 pub(crate) fn part_bytes(flush_bytes: usize, base_bytes: u64) -> u64 {
-    (flush_bytes as u64 / 2).max(base_bytes / PARTS).max(MIN_PART_BYTES)
+    (flush_bytes as u64 / 2).max(base_bytes / TARGET_PARTS).max(MIN_PART_BYTES)
 }
 
 /// Where new data files are created.
@@ -91,7 +91,7 @@ impl PartWriter {
     /// Adds a pair. Keys must be ascending.
     pub(crate) fn push(&mut self, key: &[u8], value: &[u8]) -> Result<(), Fault> {
         // The size of a snapshot is not known in advance, so its parts grow with it.
-        let part_bytes = self.part_bytes.max(self.complete_bytes / PARTS);
+        let part_bytes = self.part_bytes.max(self.complete_bytes / TARGET_PARTS);
         let writer = self.writer()?;
         writer.push(key, Some(value))?;
         if writer.content_bytes() >= part_bytes {
@@ -111,7 +111,8 @@ impl PartWriter {
         Ok(self.complete)
     }
 
-    /// Like [`PartWriter::finish`], but without a pair there is one empty part, whose header records the checkpoint.
+    /// Like [`PartWriter::finish`], but if no pair was added, writes one empty part, whose header records the
+    /// checkpoint.
     pub(crate) fn finish_with_checkpoint(mut self) -> Result<Vec<NewPart>, Fault> {
         if self.complete.is_empty() {
             self.writer()?;

@@ -1,5 +1,6 @@
-//! A rewrite replaces all files of a store, and its index, by new ones. These are under the current key, and have nothing that was
-//! deleted or overwritten before. The compactor and the merger do the work.
+//! A rewrite replaces all files of a store, and its index, by new ones. The new ones are encrypted with the current
+//! key, if any, and hold no data that was deleted or overwritten before the rewrite. The compactor and the merger do
+//! the work.
 
 use meshstore_api::error::Fault;
 
@@ -37,7 +38,7 @@ impl Rewrite {
         file.number < self.first_number
     }
 
-    /// Whether a view of these files keeps something that the rewrite has to remove.
+    /// Whether a view of these files pins data that the rewrite has to remove.
     pub(crate) fn is_blocked_by(&self, set: &FileSet) -> bool {
         set.revision() < self.revision || set.newest_first().any(|file| self.is_old(file))
     }

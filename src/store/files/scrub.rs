@@ -16,7 +16,7 @@ use crate::{
     pace::{Progress, STEP_BYTES, pair_bytes},
 };
 
-/// A scrub of some files, whose readers are of the type `R`.
+/// A scrub of a set of files, which are read through readers of type `R`.
 pub(crate) struct Scrub<R> {
     pairs: Merge<R>,
     integrity_check: Box<dyn Audit>,

@@ -67,15 +67,16 @@ pub(crate) struct FileSet {
 }
 
 impl FileSet {
-    /// Adds the next file of a manifest, which does not say where the base ends: it consists of the oldest files, as many as do not
-    /// overlap. A run that is mistaken for a part that way hides no older pair, so it does not matter which of the two it is.
+    /// Adds the next file of a manifest. The manifest does not say where the base ends, so the base is taken to be the
+    /// oldest files, for as long as they do not overlap. A run that is mistaken for a part this way hides no older
+    /// pair, so the mistake is harmless.
     pub(crate) fn push_listed(&mut self, file: Arc<StoredFile>, checkpoint: Checkpoint) {
         self.checkpoint = Some(Arc::new(checkpoint));
         if self.runs.is_empty() && !self.parts.iter().any(|part| part.overlaps(&file)) {
             self.insert_part(file);
             self.base_checkpoint.clone_from(&self.checkpoint);
         } else {
-            // Then the newest part may come from a compaction that was not completed.
+            // If this run is no newer than the base, the newest part may come from an unfinished compaction.
             self.base_checkpoint.take_if(|base| base.revision >= file.revision);
             self.runs.push(file);
         }

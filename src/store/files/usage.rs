@@ -1,8 +1,8 @@
 //! Space accounting: how much of the data files is live, and when it is worth compacting the base.
 //!
-//! The maps say how many pairs and bytes each scope has in the files, and the core's accounts say how many are live. The rest is
-//! garbage, be it overwritten, deleted or dropped. The accounts count logical bytes, so their difference to stored bytes is measured
-//! on the base, which holds exactly the live pairs of its checkpoint.
+//! The maps say how many pairs and bytes each scope has in the files, and the core's accounts say how many are live.
+//! The rest is garbage, be it overwritten, deleted or dropped. The accounts count logical bytes, so the difference
+//! between logical and stored size is measured on the base, which holds exactly the live pairs of its checkpoint.
 
 use std::collections::BTreeMap;
 
@@ -111,14 +111,15 @@ fn raw_garbage(set: &FileSet, auditor: &dyn Auditor) -> Result<u64, Fault> {
     Ok(set.scopes().map(garbage).sum())
 }
 
-/// The same pairs as they are stored and as they are accounted.
+/// The stored size and the accounted size of the same set of pairs.
 #[derive(Clone, Copy)]
 struct Sample {
     raw_bytes: u64,
     account: ScopeAccount,
 }
 
-/// The size of the overwritten and deleted pairs of a scope. Their number is exact; without a sample they count as average pairs.
+/// The size of the overwritten and deleted pairs of a scope. Their number is exact; without a sample they are assumed
+/// to be of average size.
 fn superseded_bytes(stored: &ScopeSize, live: ScopeAccount, sample: Option<Sample>) -> u64 {
     let superseded = stored.pairs.saturating_sub(live.pairs);
     let Some(sample) = sample.filter(|_| superseded > 0) else {

@@ -19,8 +19,8 @@ pub struct Page {
 }
 
 impl Page {
-    /// Takes as many of the found entries as fit on a page. `to_pair` makes a pair of an entry, or `None` if it was removed
-    /// meanwhile.
+    /// Fills a page with as many of the `found` entries as fit. `to_pair` converts an entry to a pair, or returns
+    /// `None` if the entry was removed meanwhile.
     pub(crate) fn fill<T>(
         found: impl Iterator<Item = T>,
         limit: usize,

@@ -16,7 +16,7 @@ use meshstore_platform::{Step, Worker};
 use super::{
     Index,
     engine::ROOM_BYTES,
-    is_resident,
+    is_indexed,
     pass::{Pass, can_merge},
 };
 use crate::{
@@ -109,7 +109,7 @@ impl Merger {
             }
             Disposable::directory(files.disk.clone(), path).dispose();
         }
-        if !self.has_free_space(resident_bytes(set).saturating_mul(INDEX_GROWTH_FACTOR))? {
+        if !self.has_free_space(indexed_bytes(set).saturating_mul(INDEX_GROWTH_FACTOR))? {
             return Ok(None);
         }
         match files.commit_new_index() {
@@ -142,7 +142,7 @@ impl Merger {
         }
         let is_replaced = current.generation != set.generation || current.number < self.shared.rewrite().first_number;
         if uses_needed_space || current.index.is_broken() || is_replaced || !current.can_catch_up(&set) {
-            // If even a new index breaks, so may the next one.
+            // If a new index broke while it was built, the next one may break too, so the retry is delayed.
             let has_build_failed = current.stage == Stage::Building && current.index.is_broken();
             self.discard(current);
             return Ok(if has_build_failed { Step::WaitFor(BUILD_RETRY) } else { Step::Again });
@@ -246,7 +246,7 @@ impl Current {
         Ok(())
     }
 
-    /// Tells readers that the index has reached a revision.
+    /// Publishes the index to readers, as up to date at a revision.
     fn serve(&mut self, shared: &Shared, revision: u64) {
         self.stage = Stage::Serving(revision);
         shared.update(|tables| {
@@ -259,8 +259,8 @@ impl Current {
 }
 
 /// Size of the pairs that belong in the index, before compression.
-fn resident_bytes(set: &FileSet) -> u64 {
-    set.scopes().filter(|scope| is_resident(&scope.prefix)).map(|scope| scope.raw_bytes).sum()
+fn indexed_bytes(set: &FileSet) -> u64 {
+    set.scopes().filter(|scope| is_indexed(&scope.prefix)).map(|scope| scope.raw_bytes).sum()
 }
 
 impl Worker for Merger {

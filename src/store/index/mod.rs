@@ -1,8 +1,9 @@
 //! The index: a copy of the mesh's own keyspaces in sled, for reads by key.
 //!
-//! It holds nothing that the data files do not, and nobody waits for it. While it lags behind, is being verified, is damaged or has
-//! no space, readers use the files, as they do for all other keyspaces and for ranges. The [`merger`] keeps it up to date, one
-//! [`pass`] over the files at a time. [`engine`] is its interface, implemented by [`sled`] and [`memory`].
+//! It holds nothing that the data files do not, and no read or write waits for it. While it lags behind, is being
+//! verified, is damaged or has no space, readers use the files, as they do for all other keyspaces and for ranges. The
+//! [`merger`] keeps it up to date, one [`pass`] over the files at a time. [`engine`] is its interface, implemented by
+//! [`sled`] and [`memory`].
 
 mod encrypted;
 pub mod engine;
@@ -28,11 +29,11 @@ use self::{encrypted::Encrypted, engine::Engine, memory::Memory, sled::Sled};
 use crate::{EngineKind, files::disposable::Disposable, shared::Shared};
 
 /// The keyspaces that the index holds: messages, state, node state, routing, runtime configuration and topology.
-const RESIDENT_KEYSPACES: RangeInclusive<Keyspace> = keyspace::MESSAGES..=keyspace::TOPOLOGY;
+const INDEXED_KEYSPACES: RangeInclusive<Keyspace> = keyspace::MESSAGES..=keyspace::TOPOLOGY;
 
 /// Whether a key belongs in the index.
-pub(crate) fn is_resident(key: &[u8]) -> bool {
-    key.first().is_some_and(|keyspace| RESIDENT_KEYSPACES.contains(keyspace))
+pub(crate) fn is_indexed(key: &[u8]) -> bool {
+    key.first().is_some_and(|keyspace| INDEXED_KEYSPACES.contains(keyspace))
 }
 
 /// An open engine with its directory. An engine that fails or panics is marked as broken, and from then on serves nothing.
@@ -41,7 +42,7 @@ pub(crate) struct Index {
     engine: Option<Box<dyn Engine>>,
     /// Whether the engine can list its keys in order. An encrypted one cannot.
     is_ordered: bool,
-    /// The revision of the newest files from which anything was written into it.
+    /// The revision of the newest files that were merged into it, even in part.
     horizon: AtomicU64,
     is_broken: AtomicBool,
     /// Wakes the merger, which replaces a broken index.
@@ -77,11 +78,11 @@ impl Index {
         index
     }
 
-    /// The value of a key, for a reader whose files have this revision. `None` if the index cannot tell: it has no such key, is
-    /// broken, or may already hold a newer value.
+    /// The value of a key, for a reader whose files have this revision. `None` if the index cannot serve the read: it
+    /// has no such key, is broken, or may already hold a newer value.
     pub(crate) fn get(&self, key: &[u8], files_revision: u64) -> Option<Bytes> {
         let value = self.call(|engine| engine.get(key))??;
-        // Loaded after the read: the merger raises it before it writes.
+        // Loaded after the read: the merger raises `horizon` before it writes.
         (self.horizon.load(Ordering::SeqCst) <= files_revision).then_some(value)
     }
 
@@ -146,7 +147,7 @@ impl Index {
 
 impl Drop for Index {
     fn drop(&mut self) {
-        // sled writes when it is dropped. This finds out first whether it can.
+        // sled writes when it is dropped. Syncing first reveals whether those writes can succeed.
         if self.directory.as_ref().is_some_and(Disposable::is_disposed) {
             self.call(|engine| engine.sync());
         }

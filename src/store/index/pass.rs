@@ -8,7 +8,8 @@
 //! A pass can *follow* the files when they change, so that it does not keep replaced ones on the disk. Later keys are then ahead of
 //! the revision that the pass began with, which is harmless: the next pass writes whatever has changed since that revision.
 //!
-//! An encrypted index cannot list its keys, so it is compared only while it is empty. The merger replaces one that would need more.
+//! An encrypted index cannot list its keys, so it is compared only while it is empty. If it would need another
+//! comparison, the merger replaces it.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +21,7 @@ use bytes::Bytes;
 use meshstore_api::{error::Fault, model::key::successor};
 
 use super::{
-    Index, RESIDENT_KEYSPACES,
+    Index, INDEXED_KEYSPACES,
     engine::{Page, Pair},
 };
 use crate::{
@@ -32,7 +33,7 @@ use crate::{
 
 /// Whether merging runs brings an index from this revision to that of the files.
 pub(super) fn can_merge(indexed_revision: u64, files: &FileSet) -> bool {
-    // A base has no tombstones, so a newer one does not tell what was deleted.
+    // A base has no tombstones, so a newer one does not show what was deleted.
     files.base_revision() <= indexed_revision
 }
 
@@ -42,7 +43,7 @@ pub(super) struct Pass {
     pub(super) files: Arc<FileSet>,
     /// The revision that the index has reached when the pass ends.
     pub(super) revision: u64,
-    /// Tells which scopes are dropped; `None` if there are no files.
+    /// Identifies dropped scopes; `None` if there are no files.
     integrity_check: Option<Box<dyn Audit>>,
     /// The revision after which runs are merged; `None` for a comparison.
     merged_up_to: Option<u64>,
@@ -73,9 +74,9 @@ impl Pass {
         auditor: &dyn Auditor,
     ) -> Result<Self, Fault> {
         let merged_up_to = indexed_revision.filter(|indexed| can_merge(*indexed, &files));
-        let start = next_key.clone().max(Bytes::from(vec![*RESIDENT_KEYSPACES.start()]));
-        let end = Bytes::from(vec![RESIDENT_KEYSPACES.end() + 1]);
-        // A merge needs no part: what a part has beyond the indexed revision is still in the runs, too.
+        let start = next_key.clone().max(Bytes::from(vec![*INDEXED_KEYSPACES.start()]));
+        let end = Bytes::from(vec![INDEXED_KEYSPACES.end() + 1]);
+        // A merge need not read the base: whatever a part holds beyond the indexed revision is still in the runs, too.
         let parts = if merged_up_to.is_some() { Vec::new() } else { files.parts_within(&start, Some(&end)).to_vec() };
         let pairs_of = move |file: Arc<StoredFile>| file.sorted.range_of(&start, Some(&end), false, Caching::Bypass);
         let unmerged = files.runs.iter().rev().filter(|run| merged_up_to.is_none_or(|merged| run.revision > merged));

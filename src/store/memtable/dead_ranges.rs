@@ -1,12 +1,13 @@
 //! Ranges of keys that are known to hold only tombstones, so that scans can jump over them.
 //!
-//! A queue is read at its head, where all that was consumed lies as tombstones until a compaction removes them. Without this
-//! each read would walk over all of them.
+//! A queue is read at its head, where the consumed entries remain as tombstones until a compaction removes them.
+//! Without this each read would walk over all of them.
 //!
-//! A reader that has passed many tombstones in a row reports their range, with its revision. The range is kept if the active
-//! memtable has nothing in it that is newer, and from then on it is empty for all readers of that revision or a later one. The
-//! writer keeps it so: it removes every key that it writes a value for from the ranges, before that revision can be read. Either
-//! the reader's check sees such a key, or the writer sees the range, since the writer inserts first and both take the lock.
+//! A reader that has passed many tombstones in a row reports their range, with its revision. The range is kept if the
+//! active memtable has nothing in it that is newer, and from then on it is empty for all readers of that revision or a
+//! later one. The writer maintains this invariant: it removes every key that it writes a value for from the ranges,
+//! before that revision can be read. Either the reader's check sees such a key, or the writer sees the range, since the
+//! writer inserts first and both take the lock.
 //!
 //! The ranges belong to the active memtable. When that is frozen, the next one inherits them.
 

@@ -105,7 +105,7 @@ impl Flusher {
 
     fn write(&mut self) -> Result<Step, Fault> {
         let Some(mut flush) = self.flush.take() else { return self.begin() };
-        // Taken again for each step, so that a flush does not keep the files that a compaction replaces meanwhile.
+        // Loaded again for each step, so that a flush does not pin the files that a compaction replaces meanwhile.
         let older = self.shared.files.set();
         match flush.write_next_pairs(&older)? {
             Progress::Unfinished => self.flush = Some(flush),

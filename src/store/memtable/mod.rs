@@ -4,16 +4,17 @@
 //! [tree](order) keeps the slots in key order. Reading or overwriting a record needs only the index; the tree changes only when a new
 //! key is added. One lock guards all three. The writer holds it for one key at a time, and a scan for a small batch.
 //!
-//! A version is never changed once written, so a reader of revision R always sees the same: of each key the newest version that is
-//! not newer than R.
+//! A version is never changed once written, so a reader of revision R always sees the same data: the newest version of
+//! each key that is not newer than R.
 //!
-//! A superseded version is kept only for readers of older revisions. The memtable does not know which revisions can still be
-//! read; the store tells it up to which one superseded versions may be dropped ([`Memtable::retire`]). So a key that is
-//! overwritten again and again takes little memory. It also costs the disk only one write for each flush, and not one for each
-//! overwrite.
+//! A superseded version is kept only for readers of older revisions. The memtable does not know which revisions can
+//! still be read; the store passes it the revision up to which superseded versions may be dropped
+//! ([`Memtable::retire`]). So a key that is overwritten again and again takes little memory. It also costs the disk
+//! only one write for each flush, and not one for each overwrite.
 //!
-//! A revision that is too large for memory is attached as a [spill]. Those of its keys that have a slot get their version there,
-//! too. So a version in a slot is never older than a spilled one that the same reader can see, and readers look at the slots first.
+//! A revision that is too large for memory is attached as a [spill]. If one of its keys already has a slot, the new
+//! version is also added to that slot. So a version in a slot is never older than a spilled one that the same reader
+//! can see, and readers check the slots first.
 
 mod dead_ranges;
 pub(crate) mod flush;
@@ -47,8 +48,8 @@ use self::{
 };
 use crate::{index::engine::Pair, merge::Merge};
 
-/// Memory for a key beyond the bytes of the key and its newest value: slot, entries in tree and hash index, and the reference count
-/// of the value.
+/// Memory overhead of a key, excluding the key and its newest value: slot, entries in tree and hash index, and the
+/// reference count of the value.
 const SLOT_OVERHEAD: usize = 128;
 
 /// The keys and versions that are in memory.
@@ -202,7 +203,8 @@ impl Memtable {
         self.dead_ranges().containing(key, revision)
     }
 
-    /// Notes that the whole store has no live key in a range at a revision, unless it may have newer versions there.
+    /// Records that the whole store has no live key in a range at a revision. Does nothing if the range may hold newer
+    /// versions.
     pub(crate) fn add_dead_range(&self, Range { start, end }: Range<Bytes>, revision: u64) {
         let mut dead_ranges = self.dead_ranges();
         let is_known = dead_ranges.containing(&start, revision).is_some_and(|known| known.end >= end);

@@ -1,4 +1,4 @@
-//! The memtable against a map, with enough keys and versions to fill many leaves, chunks and blocks.
+//! Compares the memtable with a map, with enough keys and versions to fill many leaves, chunks and blocks.
 
 use std::{collections::BTreeMap, ops::Bound};
 
@@ -69,7 +69,7 @@ fn reads_of_every_retained_revision_agree_with_a_map() {
 
 #[test]
 fn keys_with_equal_hashes_stay_distinct() {
-    // Among so many, about ten pairs have the same 32 bits.
+    // Among this many keys, about ten pairs have the same 32-bit hash.
     const KEYS: usize = 300_000;
     let table = Memtable::default();
     (0..KEYS).for_each(|number| table.insert(1, format!("key {number}").into(), None));

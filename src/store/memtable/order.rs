@@ -1,8 +1,8 @@
 //! The slots of a memtable in the order of their keys: a B+ tree of two levels, whose leaves hold slot numbers instead of keys.
 //!
-//! The keys of a leaf share a prefix. Each entry has the four bytes that follow it, so a search rarely has to read a key, which would
-//! be a cache miss. A leaf is split where its keys differ earliest. That keeps the prefixes long, and tends to put the tail of a queue
-//! at the end of a leaf.
+//! The keys of a leaf share a prefix. Each entry stores the four key bytes that follow the prefix, so a search rarely
+//! has to read a key, which would be a cache miss. A leaf is split where its keys differ earliest. That keeps the
+//! prefixes long, and tends to put the tail of a queue at the end of a leaf.
 
 use std::iter;
 
@@ -10,7 +10,7 @@ use super::slots::{SlotId, Slots};
 
 /// A leaf is split when it has this many entries.
 const LEAF_ENTRIES: usize = 256;
-/// Each half keeps at least this many, whatever the keys are.
+/// Each half of a split leaf keeps at least this many entries, whatever the keys are.
 const MIN_LEAF_ENTRIES: usize = 32;
 
 /// All slots of a memtable.
@@ -31,7 +31,7 @@ struct Leaf {
 }
 
 struct Entry {
-    /// The bytes after the prefix, padded with zeros. Where two heads differ, they have the order of their keys.
+    /// The bytes after the prefix, padded with zeros. If two heads differ, they compare like their keys.
     head: u32,
     slot: SlotId,
 }
@@ -57,7 +57,7 @@ impl KeyOrder {
         leaf.search(slots, key).ok().map(|entry| leaf.entries[entry].slot)
     }
 
-    /// For the writer: the slot of a key, or else where to [insert](Self::insert) one.
+    /// The slot of a key, or else the position at which to [insert](Self::insert) one. Only the writer calls this.
     pub(super) fn find(&mut self, slots: &Slots, key: &[u8]) -> Result<SlotId, Position> {
         let has_key = |leaf: &usize| {
             *self.leaves[*leaf].start <= *key && self.leaves.get(leaf + 1).is_none_or(|next| *key < *next.start)

@@ -12,7 +12,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::versions::Versions;
 
 const CHUNK_SLOTS: usize = 1_024;
-/// The hash index has shards, so that the writer never holds up readers while it rehashes all of it.
+/// The hash index is sharded, so that the writer blocks readers only for the rehash of one shard, never of the whole
+/// index.
 const SHARDS: usize = 64;
 
 /// The number of a slot. Slots are never removed, so it stays valid.
@@ -33,7 +34,8 @@ impl SlotHash {
         self.0 as usize % SHARDS
     }
 
-    /// A table uses the lowest bits and the highest seven. Neither may be those that chose its shard.
+    /// The hash for a shard's table. The table uses the lowest bits and the highest seven, which must not be the bits
+    /// that chose the shard.
     fn within_shard(self) -> u64 {
         let hash = u64::from(self.0);
         (hash << u32::BITS) | (hash / SHARDS as u64)

@@ -153,7 +153,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Pairs of one scope, in order.
+/// A block of sorted pairs, all of one scope.
 struct Block {
     /// Its number in the spill.
     number: usize,

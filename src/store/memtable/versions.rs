@@ -6,7 +6,7 @@ use std::{collections::VecDeque, mem};
 
 use bytes::Bytes;
 
-/// Memory for a superseded version beyond its value, in bytes.
+/// Memory overhead of a superseded version, excluding its value, in bytes.
 pub(super) const VERSION_OVERHEAD: usize = 96;
 /// The log is allocated in blocks of this many versions.
 const BLOCK_VERSIONS: usize = 256;

@@ -1,4 +1,4 @@
-//! The revision at which each scope was last written. It tells readers whether a cached result is still valid.
+//! The revision at which each scope was last written. Readers use it to check whether a cached result is still valid.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -17,7 +17,7 @@ pub(crate) struct LastWrites {
 }
 
 impl LastWrites {
-    /// For a store whose files have this revision.
+    /// The initial state for a store whose files have this revision.
     pub(crate) fn new(revision: u64) -> Self {
         Self { slots: (0..SLOTS).map(|_| AtomicU64::new(0)).collect(), any_scope: AtomicU64::new(revision) }
     }

@@ -1,12 +1,13 @@
 //! Snapshot reads (MVCC): reads at one revision.
 //!
-//! A reader takes one set of [`Tables`], which is never modified. It looks at the memtables, where it skips versions that are
-//! newer than its revision, and then at the files, which never change and are no newer than its revision. The first that has the
-//! key decides. Ranges are merged from all of them.
+//! A reader takes one set of [`Tables`], which is never modified. It checks the memtables, where it skips versions that
+//! are newer than its revision, and then the files, which never change and are no newer than its revision. The first
+//! one that has the key supplies the result. Ranges are merged from all of them.
 //!
-//! Filters tell which is the newest file that may have a key. If the [index](crate::index) holds that key's keyspace and has caught
-//! up with that file, a view asks it instead of the files, and keeps the value in the block cache. The writer never does: its
-//! decisions on every node depend on the files alone, and their blocks are quicker to read.
+//! Bloom filters identify the newest file that may have a key. If the [index](crate::index) holds that key's keyspace
+//! and has caught up with that file, a view reads the index instead of the files, and keeps the value in the block
+//! cache. The writer never reads the index: its decisions on every node depend on the files alone, and their blocks are
+//! quicker to read.
 
 pub(crate) mod last_writes;
 pub(crate) mod open_views;

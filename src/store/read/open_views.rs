@@ -11,7 +11,7 @@ use std::{
 
 use super::tables::Tables;
 
-/// Tells the views of one revision whether they have been ended. Shared by all of them.
+/// A flag that is set when the views of one revision are ended. Shared by all of them.
 #[derive(Default)]
 pub(crate) struct Token(AtomicBool);
 
@@ -118,7 +118,7 @@ impl OpenViews {
         (tables.files.revision() <= revision).then(|| Arc::clone(tables))
     }
 
-    /// An exclusive upper bound of the revisions of the views that read pinned tables which `selects` accepts; 0 if there are no
+    /// An exclusive upper bound on the revisions served by the pinned tables that `selects` accepts; 0 if there are no
     /// such tables.
     pub(crate) fn pinned_before(&self, selects: impl Fn(&Tables) -> bool) -> u64 {
         self.pinned.iter().rfind(|(_, tables)| selects(tables)).map_or(0, |(before, _)| *before)
@@ -137,7 +137,8 @@ impl OpenViews {
         self.pinned.extract_if(.., is_unused).map(|(_, tables)| tables).collect()
     }
 
-    /// Ends the views of the oldest pinned tables that `selects` accepts, and removes and returns those. `None` if there are none.
+    /// Ends the views of the oldest pinned tables that `selects` accepts, and removes and returns these tables. `None`
+    /// if there are none.
     pub(crate) fn end_oldest(&mut self, selects: impl Fn(&Tables) -> bool) -> Option<Arc<Tables>> {
         let (before, tables) = self.pinned.extract_if(.., |_, tables| selects(tables)).next()?;
         for (_, (_, token)) in self.open.extract_if(tables.files.revision()..before, |_, _| true) {

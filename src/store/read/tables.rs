@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::{
     checkpoint::Checkpoint,
     files::{FileSet, StoredFile, format::KeyHash},
-    index::{Index, is_resident},
+    index::{Index, is_indexed},
     memtable::Memtable,
 };
 
@@ -49,9 +49,10 @@ impl Tables {
         std::iter::once(&self.active).chain(self.frozen.iter().map(|frozen| &frozen.table))
     }
 
-    /// The index's value of a key that no file newer than `file` has; `None` if the files must be read instead.
+    /// Reads a key from the index, given that `file` is the newest file that may have it; `None` if the files must be
+    /// read instead.
     pub(crate) fn index_value(&self, key: &[u8], hash: KeyHash, file: &StoredFile) -> Option<Bytes> {
-        let ready = self.index.as_ref().filter(|ready| file.revision <= ready.revision && is_resident(key))?;
+        let ready = self.index.as_ref().filter(|ready| file.revision <= ready.revision && is_indexed(key))?;
         file.sorted.cached_value(key, hash, || ready.index.get(key, self.files.revision()))
     }
 

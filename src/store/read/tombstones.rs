@@ -7,10 +7,11 @@ use meshstore_api::model::key::successor;
 use super::LATEST;
 use crate::memtable::Memtable;
 
-/// After this many tombstones in a row a scan looks for a dead range, and reports what it has passed since it last looked.
+/// After this many tombstones in a row a scan looks up the dead range at its position, and reports the keys that it has
+/// passed since the previous lookup.
 const STRIDE: usize = 16;
 
-/// Follows the runs of tombstones of one scan. A *boundary* is a position between keys, named by the first key after it.
+/// Tracks the runs of tombstones of one scan. A *boundary* is a position between keys, named by the first key after it.
 pub(super) struct Tombstones<'a> {
     active: &'a Memtable,
     revision: u64,
@@ -39,13 +40,14 @@ impl<'a> Tombstones<'a> {
         start
     }
 
-    /// The scan has met a live key.
+    /// To be called when the scan reaches a live key.
     pub(super) fn end_run(&mut self) {
         self.passed = 0;
         self.reported = None;
     }
 
-    /// The scan has met a tombstone. Returns the boundary at which it should continue, if it can jump.
+    /// To be called when the scan reaches a tombstone. Returns the boundary at which to continue, if the scan can skip
+    /// a dead range.
     pub(super) fn pass(&mut self, key: &[u8]) -> Option<Bytes> {
         self.passed += 1;
         if self.passed < STRIDE {

@@ -22,7 +22,7 @@ pub struct Outdated {
 impl Outdated {
     pub(crate) fn mark(disk: &dyn Disk, directory: &Path, snapshot_index: u64) -> Result<(), Fault> {
         let path = Self { directory: directory.to_owned(), snapshot_index }.path();
-        // Not synced: if the mark is lost, the next snapshot finds no space either.
+        // Not synced: if the mark is lost, the next snapshot also runs out of space and sets it again.
         disk.open(&path, OpenMode::Create).map(drop).map_err(|error| Fault::io("creating", &path, &error))
     }
 
@@ -42,7 +42,8 @@ impl Outdated {
         disk.remove_file(&self.path()).map_err(|error| Fault::io("removing", &self.path(), &error))
     }
 
-    /// Deletes the store. A crash leaves all of it, or else only what the next [`Replacement`](crate::Replacement) removes.
+    /// Deletes the store. A crash leaves either the whole store, or only a temporary directory that the next
+    /// [`Replacement`](crate::Replacement) removes.
     pub fn delete_store(self, disk: &dyn Disk) -> Result<(), Fault> {
         let failed = |error| Fault::io("removing", &self.directory, &error);
         let temporary = temporary_path(&self.directory);

@@ -1,9 +1,10 @@
 //! Makes a complete new storage directory next to one that cannot be used, and then swaps it in.
 //!
-//! The new base is written under `DIRECTORY.new`, synced, read back completely and named by a manifest. Then the old directory is
-//! renamed to `DIRECTORY.damaged-N`, and the new one takes its name. A crash before the renames leaves the old directory as it
-//! was. A crash between them leaves no directory; the next start then finds that the log begins after the state, and repeats the
-//! replacement. Only unfinished replacements are deleted: a directory that was set aside stays until a person removes it.
+//! The new base is written under `DIRECTORY.new`, synced, read back completely and named by a manifest. Then the old
+//! directory is renamed to `DIRECTORY.damaged-N`, and the new one takes its name. A crash before the renames leaves the
+//! old directory as it was. A crash between them leaves no directory; the next start then finds that the log begins
+//! after the state, and repeats the replacement. Only unfinished replacements are deleted: a directory that was set
+//! aside stays until an operator removes it.
 
 use std::{
     path::{Path, PathBuf},
@@ -98,7 +99,7 @@ impl Replacement {
         Ok(Prepared::commit(self.directory, self.new, checkpoint.clone(), &parts)?)
     }
 
-    /// Ends a received base: syncs it and reads all of it back.
+    /// Finishes a received base: syncs it and reads all of it back.
     ///
     /// Errors: `Refused` if it is not a complete, undamaged base of this cluster.
     pub fn finish(self) -> Result<Prepared, ReceiveError> {

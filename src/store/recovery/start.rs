@@ -178,8 +178,8 @@ fn remove_orphans(
     Ok(())
 }
 
-/// Scrubs the files, which takes as long as reading them, and returns their maps. Those that were not among the `saved` ones are
-/// saved, but only if nothing failed: a missing map is what makes the next start look for damage.
+/// Scrubs the files, which takes as long as reading them, and returns their maps. Maps that are missing from `saved`
+/// are written to disk, but only if the scrub succeeded: a missing map is what makes the next start look for damage.
 fn scrub_and_map(
     environment: &Environment,
     options: &Options,

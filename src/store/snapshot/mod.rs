@@ -26,7 +26,8 @@ const PIECE_BYTES: usize = 256 << 10;
 
 const _: () = assert!(PIECE_BYTES <= limits::SNAPSHOT_CHUNK_BYTES);
 
-/// All pairs as of the newest file. Its files are kept while it lives, or a reader has yet to read them. Cheap to clone.
+/// All pairs as of the newest file. Its files are kept until it is dropped and no reader still has to read them. Cheap
+/// to clone.
 #[derive(Clone)]
 pub struct Snapshot {
     shared: Arc<Shared>,
@@ -84,14 +85,14 @@ pub struct SnapshotReader {
 }
 
 impl SnapshotReader {
-    /// Makes the reader fail with a [full disk](Fault::is_full) if the files that it pins take up space that writes need. For a
-    /// transfer that is retried anyway.
+    /// Makes the reader fail with a [full disk](Fault::is_full) if the files that it pins take up space that writes
+    /// need. Intended for transfers that are retried on failure.
     #[must_use]
     pub fn yielding(self) -> Self {
         Self { is_yielding: true, ..self }
     }
 
-    /// Errors: it is [yielding](Self::yielding), and must end now.
+    /// Errors: the reader is [yielding](Self::yielding), and the space of its files is needed.
     pub fn check_space(&self) -> Result<(), Fault> {
         if self.is_yielding && self.encoder.is_some() && self.shared.needs_pinned_space.load(Ordering::Acquire) {
             return Err(Fault::full("the sender is short of disk space, and must compact its files first"));

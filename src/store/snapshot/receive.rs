@@ -3,8 +3,8 @@
 //! The snapshot is [unpacked](super::unpack) into a new base, verified completely and synced. Then the manifest switches to it, atomically. A crash
 //! before the switch leaves the old state; one after it leaves the received state.
 //!
-//! All that touches the disk happens without the lock of the core; the install itself only exchanges pointers. Afterwards the
-//! merger builds a new index.
+//! All disk I/O happens without holding the core's lock; the install itself only swaps pointers. Afterwards the merger
+//! builds a new index.
 
 use std::sync::{Arc, PoisonError, atomic::Ordering};
 
@@ -19,7 +19,7 @@ use crate::{
     },
     read::tables::Tables,
     recovery::outdated::Outdated,
-    shared::{Ages, Shared},
+    shared::{MemtableAges, Shared},
 };
 
 /// A snapshot is written in steps of this size. Each step after the first must fit on the disk before it begins.
@@ -59,8 +59,9 @@ impl Incoming {
 
     /// Appends the next bytes. Writes to disk: do not call this from an async task.
     ///
-    /// Errors: also when it would leave too little free space, so that the snapshot fails and not the log. If it would fit in place
-    /// of the present files, those are marked as outdated, and the fault [asks for a restart](Fault::asks_for_rebuild).
+    /// Errors: also if the write would leave too little free space, so that the snapshot runs out of space and the log
+    /// does not. If the snapshot would fit in place of the current files, they are marked as outdated, and the fault
+    /// [asks for a restart](Fault::asks_for_rebuild).
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), Fault> {
         let Err(fault) = self.write(bytes) else { return Ok(()) };
         let written = self.unpacker.written();
@@ -73,7 +74,8 @@ impl Incoming {
         Err(Fault::rebuild(format!("{fault}; the node restarts to fetch the snapshot in place of its outdated data")))
     }
 
-    /// Whether the snapshot, of which `written` bytes have fitted, is newer than the files, and would leave enough free without them.
+    /// Whether the snapshot is newer than the current files, and would leave enough free space if they were deleted.
+    /// `written` is how many of its bytes reached the disk.
     fn fits_in_place_of_files(&self, snapshot: &Checkpoint, written: u64) -> Result<bool, Fault> {
         let Shared { files, auditor, .. } = &*self.shared;
         let set = files.set();
@@ -168,7 +170,7 @@ impl Built {
             *tables = Tables::new(shared.files.set());
         });
         let active_since = shared.environment.clock.monotonic();
-        *shared.ages.lock().unwrap_or_else(PoisonError::into_inner) = Ages { active_since, written_since: None };
+        *shared.ages.lock().unwrap_or_else(PoisonError::into_inner) = MemtableAges { active_since, written_since: None };
         shared.wake_workers();
         (checkpoint, replaced)
     }

@@ -36,8 +36,8 @@ impl Unpacker {
         Self { destination, part_bytes, decoder: Decoder::new(Path::new(NAME)), writer: None, error: None }
     }
 
-    /// Takes the next bytes. Errors: the disk is full. Other errors are deferred to [`Unpacker::finish`], whose callers
-    /// distinguish a bad snapshot from a failed disk; bytes pushed in the meantime are ignored.
+    /// Unpacks the next bytes. Errors: the disk is full. Other errors are deferred to [`Unpacker::finish`], whose
+    /// callers distinguish a bad snapshot from a failed disk; bytes pushed in the meantime are ignored.
     pub(crate) fn push(&mut self, bytes: &[u8]) -> Result<(), Fault> {
         if self.error.is_none()
             && let Err(error) = self.unpack(bytes)

@@ -1,4 +1,4 @@
-//! What readers keep: the values of the index, and results that depend on an unchanged scope.
+//! The readers' caches: values from the index, and results that depend on an unchanged scope.
 
 use std::{fs, sync::Arc};
 

@@ -47,7 +47,7 @@ fn flushes(disk: &SimDisk, promise: &mut Promise) -> Result<(), Fault> {
     bench.close().map(drop)
 }
 
-/// Compacts a base of several parts: all of them, some of them, and some of which nothing is left.
+/// Compacts a base of several parts: all parts, only some parts, and parts that end up empty.
 fn compactions(disk: &SimDisk, promise: &mut Promise) -> Result<(), Fault> {
     let mut bench = Bench::open(Arc::new(disk.clone()), small(), promise.model.clone())?;
     // So that every flush is followed by a compaction.
@@ -83,7 +83,7 @@ fn check(disk: &SimDisk, promise: &Promise, case: &str) {
         let index = checkpoint.position.index;
         assert_eq!(Model { revision, index, writes, dropped }.checkpoint(), checkpoint, "{case}");
     }
-    // An earlier release finds the same, also after the interrupted compaction was resumed.
+    // An earlier release reads the same state, even after the interrupted compaction was resumed.
     let expected = (checkpoint, latest(&bench.store));
     assert!(read_as_base_and_runs(&disk, &small().directory) == expected, "{case}");
     bench.store.set_short_of_space(true);

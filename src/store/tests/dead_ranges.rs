@@ -21,7 +21,7 @@ const KEYS: u32 = 300;
 #[derive(Clone, Debug)]
 enum Action {
     Put(u32),
-    /// Deletes this many keys from one on.
+    /// Deletes consecutive keys: the first key, and how many.
     DeleteRun(u32, u32),
     /// Like `DeleteRun`, and then puts a key, in one spilled revision.
     Spill(u32, u32, u32),

@@ -1,4 +1,4 @@
-//! Encrypted files: their pages, damage against a missing key, and kills during a rewrite.
+//! Encrypted files: their pages, the distinction between damage and a missing key, and kills during a rewrite.
 
 use std::{fs, path::Path, sync::Arc, time::Duration};
 
@@ -43,7 +43,7 @@ fn write_file(disk: &dyn Disk, pieces: &[Vec<u8>]) -> &'static Path {
         file.write_all_at(piece, file.len().unwrap()).unwrap();
     }
     file.sync().unwrap();
-    // That would use a nonce twice.
+    // A write after the sync must fail, since it would reuse a nonce.
     file.write_all_at(b"again", 0).unwrap_err();
     path
 }
@@ -182,7 +182,7 @@ fn only_the_views_that_block_a_rewrite_are_ended() {
     let before = view(&bench);
     flush(&mut bench);
     let rewrite = bench.store.rewrite();
-    // It begins later, but still reads the old files.
+    // This view is opened after the rewrite has begun, but still reads the old files.
     let during = view(&bench);
     flush(&mut bench);
     bench.settle().unwrap();

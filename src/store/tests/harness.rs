@@ -180,7 +180,7 @@ impl Model {
         for (key, value) in &content {
             let [pairs, bytes] = accounts.entry(key.first_chunk().copied().unwrap_or_default()).or_default();
             *pairs += 1;
-            // Like the core, it counts another overhead than the files have.
+            // As in the core, the accounted overhead of a pair differs from its overhead in the files.
             *bytes += (key.len() + value.len() + 64) as u64;
         }
         let meta: Meta = (content.len() as u64, sum, self.dropped_at(self.revision), accounts);
@@ -306,7 +306,7 @@ impl Bench {
     pub fn check_latest(&self) {
         let expected = self.model.at(self.model.revision);
         assert!(latest(&self.store) == expected, "the content differs from the model");
-        // Only views ask the index.
+        // Only views read the index.
         let view = self.store.view(self.model.revision).unwrap();
         for (key, value) in &expected {
             assert_eq!(view.get(key).unwrap().as_ref(), Some(value));

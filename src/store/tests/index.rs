@@ -94,7 +94,7 @@ pub fn kill(bench: Bench) -> Model {
     bench.model.clone()
 }
 
-/// Flushes the memory to a run that is not yet merged into the index.
+/// Flushes the memtable to a run that is not yet merged into the index.
 pub fn flush_only(bench: &mut Bench) {
     bench.freeze();
     while bench.store.flushed().borrow().is_none_or(|position| position.index < bench.model.index) {

@@ -80,7 +80,7 @@ impl Run {
             }
             Action::Clear(first, count) => self.bench.write((*first..first + count).map(|number| (key(number), None))),
             Action::Short(short) => {
-                // It would end them.
+                // A shortage of space would end the open views.
                 self.views.clear();
                 self.is_short = *short;
                 self.bench.store.set_short_of_space(*short);

@@ -1,4 +1,4 @@
-//! The base in parts: compaction by key range, the space that it needs, and what earlier releases make of its files.
+//! The base in parts: compaction by key range, the space that it needs, and how earlier releases read its files.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -241,7 +241,8 @@ fn a_reader_of_replaced_parts_pauses_the_compaction_before_the_disk_fills() {
     assert_eq!(bench.store.status().runs, 0);
 }
 
-/// Overwrites values until a reader is ended. That must happen before the disk is short, but not while much is spare.
+/// Overwrites values until a reader is ended. That must happen before the disk is short, but not while there is much
+/// spare space.
 fn overwrite_until(disk: &SimDisk, bench: &mut Bench, has_ended: impl Fn() -> bool) {
     // The store's margin of two runs, and what is written during a compaction.
     let max_spare = 2 * small().flush_bytes as u64 + LIVE_BYTES / 6;
@@ -323,7 +324,7 @@ fn writes_wait_for_a_compaction_that_they_outrun() {
     assert_eq!(bench.store.status().runs, 1, "they go on before it ends");
 }
 
-/// Begins a compaction on a tight disk, and writes more than it can make up for.
+/// Begins a compaction on a tight disk, and writes faster than it can compact.
 fn outrun_compaction(disk: &SimDisk, bench: &mut Bench) {
     put(bench, (0..KEYS).step_by(4).map(key));
     bench.store.leave_free(100_000);

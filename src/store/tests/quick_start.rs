@@ -110,7 +110,7 @@ fn a_view_keeps_a_scope_that_is_dropped_meanwhile() {
     bench.settle().unwrap();
     assert_eq!((verified(&bench), view.get(&key).unwrap()), (100, Some(value("kept"))));
     drop(view);
-    // Its pairs go with the next base.
+    // The pairs of the dropped scope are removed by the next compaction of the base.
     bench.store.set_short_of_space(true);
     bench.settle().unwrap();
     bench.check_latest();

@@ -1,4 +1,4 @@
-//! How many blocks a read takes from the disk.
+//! How many blocks a read loads from the disk.
 
 use std::sync::Arc;
 

@@ -1,5 +1,6 @@
-//! The core again, as simple as possible: no derived pairs, no accounts, no caches. A transaction runs on a copy of everything;
-//! references, unique entries and due records are found by looking at all records.
+//! A reference implementation of the core, as simple as possible: no derived pairs, no accounts, no caches. A
+//! transaction runs on a copy of everything; references, unique entries and due records are found by scanning all
+//! records.
 
 use std::collections::{BTreeMap, BTreeSet};
 

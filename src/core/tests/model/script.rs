@@ -52,7 +52,8 @@ pub(crate) enum EntrySpec {
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
     Put(KeySpec, PutSpec),
-    /// With the milliseconds from the previous round until it expires, which may have passed when it is applied.
+    /// The number is the time from the previous round until the expiry, in milliseconds. That time may have passed when
+    /// the put is applied.
     PutUntil(KeySpec, PutSpec, u64),
     PutStamped(KeySpec, PutSpec),
     Add(KeySpec, i64, i64, i64),
@@ -103,7 +104,8 @@ pub(crate) struct ProposalSpec {
     stale_permission: bool,
     incarnation: Option<(ScopeChoice, bool)>,
     guard_specs: Vec<CompareSpec>,
-    /// Whether guards that always hold read every record, so that the operations meet records that were compared.
+    /// Whether guards that always hold read every record, so that the operations act on records that the compares have
+    /// cached.
     reads_all: bool,
 }
 

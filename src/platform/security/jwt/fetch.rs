@@ -24,12 +24,13 @@ pub struct Discovery {
     pub authorization_endpoint: Option<String>,
     /// Where codes are exchanged for tokens.
     pub token_endpoint: Option<String>,
-    /// Whether it adds `iss` to the redirect after a login (RFC 9207).
+    /// Whether the issuer adds `iss` to the redirect after a login (RFC 9207).
     #[serde(default)]
     pub authorization_response_iss_parameter_supported: bool,
 }
 
-/// Parses a URL from which keys or tokens may be fetched. Errors: why they may not.
+/// Parses a URL from which keys or tokens may be fetched. Errors: the URL is malformed, contains credentials, or is
+/// neither HTTPS nor HTTP to a loopback address.
 pub(crate) fn check_url(text: &str) -> Result<Url, String> {
     match Url::parse(text) {
         Ok(url) if url.password().is_some() || !url.username().is_empty() => {
@@ -51,7 +52,7 @@ pub(in crate::security) fn client(config: &JwtIssuer, url: &str) -> Result<Clien
     // The implementation of TLS is chosen once for the whole process; an error means that it has been chosen already.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let mut builder = Client::builder().timeout(TIMEOUT).redirect(Policy::none()).user_agent("meshstore");
-    // For plain HTTP the machine needs no CAs of its own.
+    // For plain HTTP this avoids loading the system's CAs, so the machine need not have any.
     if config.ca.is_some() || url.scheme() == "http" {
         builder = builder.tls_certs_only(ca_certificates(config)?);
     }
@@ -127,7 +128,7 @@ pub(in crate::security) async fn read_body(mut response: Response) -> Result<Vec
     Ok(body)
 }
 
-/// Runs work on files, which may block for long, on another thread.
+/// Runs file I/O, which may block for a long time, on another thread.
 pub(in crate::security) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {

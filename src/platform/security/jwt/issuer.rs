@@ -1,8 +1,8 @@
 //! An issuer, and the task that keeps its keys current.
 //!
-//! Only that task fetches keys: regularly, and when no key matches. Callers wait for a fetch that began after they arrived, so
-//! a new key fails no call, and any number of forged tokens causes one fetch per second. Keys stay in use until the issuer lists
-//! others. A copy in the data directory is used after a restart.
+//! Only that task fetches keys: regularly, and when no key matches. Callers wait for a fetch that began after they
+//! arrived, so a key rotation fails no call, and any number of forged tokens causes one fetch per second. Keys stay in
+//! use until the issuer lists others. A copy in the data directory is used after a restart.
 
 use std::{
     fs,
@@ -41,9 +41,9 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(5 * 60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// The minimum time between two fetches.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
-/// For the discovery document and the key set together.
+/// The timeout for fetching the discovery document and the key set together.
 const FETCH_TIMEOUT: Duration = fetch::TIMEOUT.saturating_mul(2);
-/// Enough for a fetch that is in progress, and the next one.
+/// How long a call waits for a fetch: enough for the one in progress and the next one.
 const WAIT_TIMEOUT: Duration = FETCH_TIMEOUT.saturating_mul(2).saturating_add(MIN_INTERVAL);
 /// The maximum number of calls that wait for a fetch. Their callers are not authenticated yet.
 const MAX_WAITING: usize = 256;
@@ -148,7 +148,7 @@ impl Issuer {
         matches!(verified, Err(Refusal::UnknownKey | Refusal::WrongSignature))
     }
 
-    /// Asks for a fetch, and waits until it has ended.
+    /// Requests a fetch, and waits until it has ended.
     pub(super) async fn await_fetch(&self) {
         let Ok(_waiting) = self.waiting.try_acquire() else { return };
         let arrived = Instant::now();
@@ -161,17 +161,17 @@ impl Issuer {
 
     /// Uses the keys that an earlier process has saved, if any.
     pub(super) fn restore_keys(&self, data_dir: &Path) {
-        if let Some(keys) = self.cache_path_in(data_dir).and_then(|copy| read_keys(&copy).ok()) {
+        if let Some(keys) = self.cache_path_in(data_dir).and_then(|cache_path| read_keys(&cache_path).ok()) {
             self.keys.store(Arc::new(keys));
         }
     }
 
     /// Keeps the keys current, and notifies `changes` of new ones. Never returns.
-    pub(super) async fn follow(&self, data_dir: &Path, changes: &watch::Sender<()>) {
-        let copy = self.cache_path_in(data_dir);
+    pub(super) async fn keep_keys_current(&self, data_dir: &Path, changes: &watch::Sender<()>) {
+        let cache_path = self.cache_path_in(data_dir);
         loop {
             let started_at = Instant::now();
-            if self.refresh(copy.as_deref()).await {
+            if self.refresh(cache_path.as_deref()).await {
                 changes.send_replace(());
             }
             let interval = match &self.config.keys {
@@ -185,11 +185,11 @@ impl Issuer {
     }
 
     /// Fetches the keys once. Returns whether they have changed.
-    pub(super) async fn refresh(&self, copy: Option<&Path>) -> bool {
+    pub(super) async fn refresh(&self, cache_path: Option<&Path>) -> bool {
         let issuer = &self.config.issuer;
         let started_at = Instant::now();
         let fetched =
-            timeout(FETCH_TIMEOUT, self.fetch_keys(copy)).await.unwrap_or_else(|_| Err("no response in time".into()));
+            timeout(FETCH_TIMEOUT, self.fetch_keys(cache_path)).await.unwrap_or_else(|_| Err("no response in time".into()));
         let problem = fetched.as_ref().err().cloned();
         if let Some(reason) = problem.as_ref().filter(|_| problem != self.problem()) {
             tracing::warn!(issuer, "cannot get the keys of an issuer, so the known ones stay in use: {reason}");
@@ -212,7 +212,7 @@ impl Issuer {
         }
     }
 
-    async fn fetch_keys(&self, copy: Option<&Path>) -> Result<KeySet, String> {
+    async fn fetch_keys(&self, cache_path: Option<&Path>) -> Result<KeySet, String> {
         let url = match self.config.keys.clone() {
             KeySource::File(path) => return blocking(move || read_keys(&path)).await,
             KeySource::Url(url) => url,
@@ -222,8 +222,8 @@ impl Issuer {
         };
         let json = fetch::get(&self.config, &url).await?;
         let keys = KeySet::parse(&json).map_err(|reason| format!("{url} {reason}"))?;
-        if let Some(copy) = copy.map(Path::to_owned) {
-            let saved = blocking(move || save(&copy, &json).map_err(|error| format!("{}: {error}", copy.display())));
+        if let Some(cache_path) = cache_path.map(Path::to_owned) {
+            let saved = blocking(move || save(&cache_path, &json).map_err(|error| format!("{}: {error}", cache_path.display())));
             if let Err(reason) = saved.await {
                 tracing::warn!("cannot save the keys of an issuer for the next start: {reason}");
             }
@@ -237,7 +237,8 @@ impl Issuer {
         Ok(found)
     }
 
-    /// Where fetched keys are saved. The name depends on their source, so that a new source inherits none.
+    /// Where fetched keys are saved. The name depends on their source, so that a new source does not inherit the keys
+    /// of the old one.
     fn cache_path_in(&self, data_dir: &Path) -> Option<PathBuf> {
         let url = match &self.config.keys {
             KeySource::File(_) => return None,

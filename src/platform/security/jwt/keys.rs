@@ -62,7 +62,8 @@ enum Material {
 }
 
 impl KeySet {
-    /// Leaves out keys of other types and purposes, as the standard asks. Errors: a predicate that says what is wrong.
+    /// Parses a key set. Skips keys of other types and purposes, as the standard recommends. Errors: a description of
+    /// the problem, worded to follow the name of the source.
     pub(super) fn parse(json: &[u8]) -> Result<Self, String> {
         let set: Value = serde_json::from_slice(json).unwrap_or_default();
         let keys = set

@@ -37,7 +37,7 @@ use crate::{
 
 /// Longest token, in bytes. All headers of a call must fit into 16 KiB.
 pub const TOKEN_BYTES: usize = 12 << 10;
-/// How many verified tokens are remembered.
+/// How many verified tokens are cached.
 const MAX_VERIFIED: usize = 4_096;
 
 /// Whether a text begins like a JWT, with a JSON object in base64, and has several parts.
@@ -79,7 +79,7 @@ impl Issuers {
         Ok(Self { all: configs.iter().map(open).collect::<Result<_, _>>()?, verified: Cache::new(MAX_VERIFIED) })
     }
 
-    /// Errors: `Unauthenticated`; `Unavailable` if the key is unknown and the issuer cannot be asked.
+    /// Errors: `Unauthenticated`; `Unavailable` if the key is unknown and the issuer cannot be reached.
     pub(super) fn identify(&self, text: &str, now_ms: u64) -> Result<Arc<Identity>> {
         if let Some(identity) = self.cached(text, now_ms) {
             return Ok(identity);
@@ -129,7 +129,8 @@ impl Security {
         unreachable.map(|issuer| issuer.config.issuer.clone()).collect()
     }
 
-    /// The roles that a principal can have by the groups in a token: those of all issuers whose rules can yield it.
+    /// The roles that a principal can get through the groups in a token: the group roles of every issuer whose rules
+    /// can yield this principal.
     pub fn group_roles(&self, principal: &Principal) -> Vec<GroupRole<'_>> {
         let principal = principal.to_string();
         let mut all = Vec::new();
@@ -143,8 +144,8 @@ impl Security {
         all
     }
 
-    /// If the token of a call fits no known key of its issuer, waits until the keys were fetched again. To be called before
-    /// [`Self::identify`], which never waits.
+    /// If a call's token matches no known key of its issuer, waits until the keys have been fetched again. To be called
+    /// before [`Self::identify`], which never waits.
     pub async fn fetch_missing_key(&self, headers: &HeaderMap) {
         let is_new = |text: &&str| is_jwt(text) && self.issuers.cached(text, self.clock.wall_ms()).is_none();
         if let Some(text) = bearer_token(headers).filter(is_new)
@@ -166,7 +167,7 @@ impl Security {
             issuer.restore_keys(&data_dir);
         }
         async move {
-            join_all(self.issuers.all.iter().map(|issuer| issuer.follow(&data_dir, &self.new_tokens))).await;
+            join_all(self.issuers.all.iter().map(|issuer| issuer.keep_keys_current(&data_dir, &self.new_tokens))).await;
         }
     }
 }

@@ -14,7 +14,8 @@ use crate::{
     security::quoted,
 };
 
-/// The identity of a verified token, by the first rule that matches. Errors: why it has none.
+/// The identity of a verified token, by the first rule that matches. Errors: the token has the wrong type, no rule
+/// matches, or the matching rule refuses the token.
 pub(super) fn identity(token: &Jwt<'_>, config: &JwtIssuer, settings: &IssuerSettings) -> Result<Identity, String> {
     token.check_type(&settings.token_types)?;
     let default_settings = RuleSettings::default();
@@ -62,7 +63,7 @@ fn apply(rule: &ClaimRule, value: &str, lowercase: bool) -> Result<Option<Princi
         return rule.mapping.apply(&value.to_ascii_lowercase());
     }
     match (rule.mapping.apply(value)?, value.rsplit_once('@')) {
-        // The domain of an address ignores case, but its local part need not (RFC 5321, 2.4).
+        // The domain of an email address is case-insensitive, but its local part may be case-sensitive (RFC 5321, 2.4).
         (None, Some((local_part, domain))) if is_email(&rule.claim) => {
             rule.mapping.apply(&format!("{local_part}@{}", domain.to_ascii_lowercase()))
         }
@@ -77,7 +78,7 @@ fn is_email(claim: &str) -> bool {
 /// Checks that the issuer has verified the email address, since many let users enter any address.
 fn check_email_verified(token: &Jwt<'_>, settings: &IssuerSettings) -> Result<(), String> {
     match token.claim("email_verified") {
-        // Some send the flag as text.
+        // Some issuers send the flag as a string.
         Some(flag) if flag == true || flag == "true" => Ok(()),
         Some(_) => Err("the issuer has not verified it (email_verified)".into()),
         None if settings.assume_email_verified => Ok(()),
@@ -88,7 +89,8 @@ fn check_email_verified(token: &Jwt<'_>, settings: &IssuerSettings) -> Result<()
     }
 }
 
-/// A claim that is a list must contain one of the values. Errors: a text that follows "whose".
+/// Checks that a claim has one of the required values; a list must contain one of them. Errors: the mismatch, worded to
+/// follow "whose" in the caller's message.
 fn check_required(token: &Jwt<'_>, RequiredClaim { claim, values }: &RequiredClaim) -> Result<(), String> {
     let found = match token.claim(claim) {
         Some(scalar @ (Value::Bool(_) | Value::Number(_))) => vec![scalar.to_string()],

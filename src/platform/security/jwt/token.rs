@@ -87,7 +87,8 @@ impl<'a> Jwt<'a> {
     /// Checks algorithm, signature, issuer, times and audience.
     pub(super) fn verify(&self, config: &JwtIssuer, keys: &KeySet, now_ms: u64) -> Result<(), Refusal> {
         let algorithm = self.algorithm(config).map_err(Refusal::Invalid)?;
-        // The claims come first, so that an old token is refused as expired, and causes no search for its retired key.
+        // The claims come first, so that an old token is refused as expired, and does not trigger a fetch for its
+        // retired key.
         self.check_claims(config, now_ms).map_err(Refusal::Invalid)?;
         let id = self.key_id();
         let mut candidates =
@@ -182,7 +183,7 @@ impl<'a> Jwt<'a> {
     }
 }
 
-/// Media types ignore case, and `typ` may leave out `application/` (RFC 7515, 4.1.9).
+/// Normalizes a media type. Media types are case-insensitive, and `typ` may leave out `application/` (RFC 7515, 4.1.9).
 fn media_subtype(name: &str) -> String {
     name.to_ascii_lowercase().trim_start_matches("application/").into()
 }

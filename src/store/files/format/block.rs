@@ -31,7 +31,7 @@ pub(super) struct RawPair<'b> {
 }
 
 impl<'b> RawPair<'b> {
-    /// The first of these pairs; `None` if it is cut short.
+    /// Parses the first pair in `pairs`; `None` if it is truncated.
     pub(super) fn first_of(pairs: &'b [u8]) -> Option<Self> {
         let (key_len, rest) = pairs.split_first_chunk::<4>()?;
         let (value_field, rest) = rest.split_first_chunk::<4>()?;
@@ -41,7 +41,7 @@ impl<'b> RawPair<'b> {
         Some(Self { key, value: (value_field > 0).then_some(value), bytes: pairs.len() - rest.len() })
     }
 
-    /// These pairs, up to one that is cut short.
+    /// Parses all pairs in `pairs`, and stops at a truncated one.
     pub(super) fn all_of(mut pairs: &'b [u8]) -> impl Iterator<Item = Self> {
         iter::from_fn(move || {
             let pair = Self::first_of(pairs)?;

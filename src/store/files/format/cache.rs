@@ -14,9 +14,9 @@ use xxhash_rust::xxh3::Xxh3DefaultBuilder;
 
 use super::{BLOCK_BYTES, KeyHash, block::Block};
 
-/// Memory for a cached block beyond its pairs and their offsets, in bytes.
+/// Memory overhead of a cached block, excluding its pairs and their offsets, in bytes.
 const BLOCK_OVERHEAD_BYTES: usize = 192;
-/// Memory for a cached value beyond it and its key, in bytes.
+/// Memory overhead of a cached value, excluding the value and its key, in bytes.
 const VALUE_OVERHEAD_BYTES: usize = 128;
 /// A larger value is not cached: the system call is a small part of the cost of serving it.
 const MAX_VALUE_BYTES: usize = 4 * BLOCK_BYTES;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The size of a filter, and the bits that a key sets in it. The false positive rate is about 1%.
+/// The filter bits per key, and the number of bits that each key sets. The false positive rate is about 1%.
 const BITS_PER_KEY: usize = 10;
 const PROBES: u32 = 6;
 const LINE_BYTES: usize = 64;
@@ -31,7 +31,7 @@ impl KeyHash {
     }
 }
 
-/// A filter of some keys. Frozen: version 2 of the map.
+/// A Bloom filter of a set of keys. Frozen: version 2 of the map.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Filter(Bytes);
 

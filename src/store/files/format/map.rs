@@ -1,8 +1,8 @@
 //! The map of a data file, its sparse index: where each block begins, its first key, and Bloom filters of all keys.
 //!
-//! With its map a file can be [read at random](super::SortedFile) without being read through first. The map of `7.run` is kept
-//! in `7.map`. It can be made again from the file, so one that is missing, damaged, of another file or of another version only
-//! costs time.
+//! With its map a file can be [read at random](super::SortedFile) without being scanned first. The map of `7.run` is
+//! kept in `7.map`. A map can be rebuilt from the file, so one that is missing, damaged, of another file or of another
+//! version only costs time.
 
 use std::{
     io, mem,
@@ -24,13 +24,13 @@ use crate::{
     encryption,
 };
 
-/// Files of at least this many bytes have a saved map. Smaller ones are read through in a moment.
+/// Files of at least this many bytes have a saved map. Smaller ones are quick to scan.
 pub(crate) const MAPPED_BYTES: u64 = 64 << 10;
 /// The version of the saved form.
 const VERSION: u8 = 2;
 /// A map repeats this many of the last bytes of its file. They hold the hash of the whole content.
 const END_BYTES: usize = 32;
-/// Blocks that share a filter and their allocations.
+/// The number of blocks in a section. They share one filter and one buffer of first keys.
 const SECTION_BLOCKS: usize = 128;
 /// A block of several pairs is too large for random reads from this size on.
 const COARSE_BLOCK_BYTES: usize = 4 * BLOCK_BYTES;
@@ -41,7 +41,7 @@ pub(crate) struct Map {
     /// All but the last have [`SECTION_BLOCKS`] blocks.
     sections: Vec<Section>,
     last_key: Bytes,
-    /// What each scope has in the file, in order.
+    /// The size of each scope in the file, in key order.
     pub(crate) scopes: Vec<ScopeSize>,
     /// Size of all pairs before compression.
     pub(crate) raw_bytes: u64,
@@ -72,7 +72,7 @@ struct Section {
 /// A block in the map. Frozen: version 2 of the map.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Entry {
-    /// Where its envelope begins, and how long that is.
+    /// The offset and the length of its envelope.
     pub(super) offset: u64,
     pub(super) bytes: u32,
     /// Where its first key begins and ends in [`Section::first_keys`].
@@ -210,14 +210,16 @@ impl Map {
         saved.or_else(|fault| if fault.is_full() { Ok(()) } else { Err(fault) })
     }
 
-    /// To be called with a fault of a data file of a running store. If it is damage, the map is removed and the fault asks for a
-    /// restart: a start that finds a map missing verifies everything before it serves, and so has the damage repaired.
+    /// Handles a fault in a data file of a running store. If the fault is damage, removes the map and returns a fault
+    /// that asks for a restart: with a map missing, the next start verifies all files before it serves, so the damage
+    /// is found and repaired.
     pub(crate) fn invalidate(disk: &dyn Disk, file: &Path, fault: Fault) -> Fault {
         if !fault.is_damage() || fault.asks_for_rebuild() {
             return fault;
         }
         match disk.remove_file(&Self::path(file)) {
-            // With its map the node would find the damage too late again, and restart for ever.
+            // If the map stays, the next start would again find the damage too late, and the node would restart
+            // forever.
             Err(error) if error.kind() != io::ErrorKind::NotFound => fault,
             _ => Fault::rebuild(format!("{fault}; the node restarts to repair it")),
         }
@@ -246,7 +248,7 @@ pub(super) struct MapBuilder {
 }
 
 impl MapBuilder {
-    /// Adds the next block: where its envelope begins, how long that is, and its decompressed pairs.
+    /// Adds the next block: the offset and length of its envelope, and its decompressed pairs.
     pub(super) fn add_block(&mut self, offset: u64, bytes: usize, pairs: &[u8]) {
         let Some(first) = RawPair::first_of(pairs) else { return };
         let is_single = first.bytes == pairs.len();
@@ -305,7 +307,7 @@ impl MapBuilder {
 mod tests {
     use super::*;
 
-    /// A saved filter whose bits were looked up elsewhere would hide keys.
+    /// If the bit positions of keys changed, saved filters would wrongly report keys as absent.
     #[test]
     fn a_map_has_exactly_these_bytes() {
         let mut builder = MapBuilder::default();

@@ -42,7 +42,7 @@ use crate::{
 
 /// Max bytes of pairs in a block of a run or base, unless it holds a single pair. A read decompresses a whole block.
 const BLOCK_BYTES: usize = 4 << 10;
-/// The same for snapshots and backups, which are read front to back: large blocks compress better.
+/// Max bytes of pairs in a block of a snapshot or backup, which are read front to back: larger blocks compress better.
 pub const CHUNK_BYTES: usize = 64 << 10;
 /// Max bytes in a block with a single pair. It exceeds the largest pair that a transaction can write.
 const BLOCK_BYTES_MAX: usize = 64 << 20;
@@ -154,7 +154,7 @@ fn decompress(compressed: &[u8], bytes: usize) -> Result<Vec<u8>, String> {
         return Err(format!("{bytes} bytes, of {} compressed", compressed.len()));
     }
     thread_local! {
-        /// Creating one takes longer than decompressing a block.
+        /// Reused, since creating a decompressor takes longer than decompressing a block.
         static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
     }
     let mut raw = Vec::with_capacity(bytes);

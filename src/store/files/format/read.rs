@@ -142,7 +142,7 @@ impl Decoder {
         Self { path: path.to_owned(), pending: BytesMut::new(), content: None }
     }
 
-    /// Takes the next bytes. Errors: the header is damaged.
+    /// Appends the next bytes. Errors: the header is damaged.
     pub(crate) fn push(&mut self, bytes: &[u8]) -> Result<(), Fault> {
         self.pending.extend_from_slice(bytes);
         if self.content.is_none()
@@ -256,7 +256,7 @@ impl Content {
         Ok(pair)
     }
 
-    /// Takes the next envelope: a block, or the trailer.
+    /// Processes the next envelope: a block, or the trailer.
     fn load(&mut self, sealed: &[u8]) -> Result<(), Fault> {
         let (envelope, _) = codec::open_any(sealed).map_err(|error| self.damaged(error))?;
         if envelope.kind == Kind::FileTrailer as u8 {

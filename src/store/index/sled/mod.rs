@@ -66,7 +66,7 @@ const DATA_FILE: &str = "db";
 const TAG_INLINE: u8 = 0;
 /// First byte of a stored value: a pointer to it in the files next to sled follows. (1 is taken by another layout.)
 const TAG_POINTER: u8 = 2;
-/// Key, outside of the tree of pairs, of the counts of dead bytes that [`Values::open`] needs.
+/// The key under which the counts of dead bytes are stored for [`Values::open`]. It is outside the tree of pairs.
 const DEAD_BYTES_KEY: &[u8] = b"dead";
 
 /// sled, in a directory of its own.
@@ -233,7 +233,8 @@ impl Sled {
         self.db.insert(DEAD_BYTES_KEY, self.values.dead()).map(drop).map_err(|error| self.fault(error))
     }
 
-    /// Continues to empty value files with much garbage, by about `bytes`: entries still in use are appended elsewhere.
+    /// Garbage-collects about `bytes` of the value files with the most garbage: entries still in use are appended to
+    /// another file.
     fn collect_garbage(
         &self,
         WriterState { scratch, collecting }: &mut WriterState,
@@ -315,7 +316,7 @@ impl Engine for Sled {
         }
         // At least that fraction of an emptied file is dead, so this keeps up with any load.
         match self.collect_garbage(&mut writing, DEAD_DIVISOR * freed) {
-            // A later write continues.
+            // A later write resumes the garbage collection.
             Err(fault) if fault.is_full() => Ok(()),
             emptied => emptied,
         }
@@ -392,8 +393,8 @@ fn sync_path(path: &Path) -> Result<(), Fault> {
     }
 }
 
-/// The fault of a failed sync. Even for lack of space it is never [`Fault::is_full`], which would have the sync repeated: the
-/// next one would succeed although the data of this one is lost.
+/// The fault of a failed sync. It is never [`Fault::is_full`], even if the disk is full, because that would cause a
+/// retry, which would succeed although the data of the failed sync is lost.
 fn sync_fault(path: &Path, error: &std::io::Error) -> Fault {
     Fault::new(format!("syncing {}: {error}", path.display()))
 }

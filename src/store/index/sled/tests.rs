@@ -151,7 +151,7 @@ fn a_failed_sync_on_another_file_handle_is_reported() {
         sled.sync().unwrap();
         let mut ballast = fs::File::create(root.path().join("memory/ballast")).unwrap();
         while std::io::Write::write_all(&mut ballast, &[7; 4_096]).is_ok() {}
-        // More data takes the same way: into the page cache, where it can never be written back.
+        // More data takes the same path: into the page cache, where it can never be written back.
         let file = fs::File::options().write(true).open(disk.join("index").join(DATA_FILE)).unwrap();
         std::os::unix::fs::FileExt::write_all_at(&file, &vec![7; 8 << 20], 16 << 20).unwrap();
         // sled's thread gets the error, and only logs it.

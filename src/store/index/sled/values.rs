@@ -34,7 +34,7 @@ use crate::codec::{self, Kind};
 /// Files are emptied when this fraction (1/5) of all bytes is dead, so they take 1.25 times the live bytes.
 pub(super) const DEAD_DIVISOR: u64 = 5;
 /// The values are spread over about this many files, since emptying one needs space for a copy of it.
-const FILES: u64 = 32;
+const TARGET_FILES: u64 = 32;
 /// A new file is begun after this many bytes at the latest.
 const MAX_FILE_BYTES: u64 = 256 << 20;
 /// The file that is being written is neither closed nor emptied below this size.
@@ -87,7 +87,8 @@ pub(super) struct Entry {
     pub(super) value: Bytes,
 }
 
-/// Read-ahead buffer of one reader. Values that were merged together are stored in sequence, so more is read than was asked for.
+/// Read-ahead buffer of one reader. Values that were merged together are stored in sequence, so more is read than was
+/// requested.
 #[derive(Default)]
 pub(super) struct ReadAhead {
     file: u32,
@@ -95,12 +96,12 @@ pub(super) struct ReadAhead {
     read: Bytes,
     /// File and end offset of the last requested entry.
     last: Option<(u32, u32)>,
-    /// How many more entries the reader may ask for.
+    /// How many more entries the reader may request.
     remaining: u32,
 }
 
 impl ReadAhead {
-    /// For a reader of up to this many entries.
+    /// A buffer for a reader of up to this many entries.
     pub(super) fn for_entries(entries: usize) -> Self {
         Self { remaining: length(entries), ..Self::default() }
     }
@@ -180,7 +181,8 @@ impl Values {
     }
 
     fn damaged(&self, pointer: ValuePointer, reason: &str) -> Fault {
-        // Not reported as damage, which would ask peers for help: the index is rebuilt from this node's own files.
+        // Not reported as damage, which would start a repair from peers: the index is rebuilt from this node's own
+        // files.
         Fault::new(format!(
             "{} is not what was written at offset {}: {reason}",
             self.path(pointer.file).display(),
@@ -260,7 +262,7 @@ impl Values {
     fn active_file(&self) -> Result<(u32, Arc<File>, u64), Fault> {
         let mut files = self.files_mut();
         let all_bytes: u64 = files.stored.values().map(|stored| stored.bytes).sum();
-        let file_bytes = (all_bytes / FILES).clamp(MIN_FILE_BYTES, MAX_FILE_BYTES);
+        let file_bytes = (all_bytes / TARGET_FILES).clamp(MIN_FILE_BYTES, MAX_FILE_BYTES);
         if files.stored.get(&files.last).is_some_and(|stored| stored.bytes >= file_bytes) {
             files.last += 1;
         }
@@ -399,7 +401,7 @@ fn entries(mut piece: Bytes, mut pointer: ValuePointer) -> Vec<Entry> {
     entries
 }
 
-/// How many bytes to skip from the front of a piece, where no valid entry begins, to where one may begin.
+/// For a piece that does not begin with a valid entry, returns the next offset at which one may begin.
 fn next_envelope_offset(piece: &[u8]) -> usize {
     let is_envelope_start = |at: &usize| piece.get(*at..).and_then(codec::sealed_len).is_some();
     // A header may be cut off at the end of the piece, so its last bytes are not skipped.

@@ -1,7 +1,6 @@
 //! JSON values: checked, then stored exactly as they were sent, white space included.
 //!
-//! They are never parsed into values and written again: that would round integers above 2^53, reorder members and drop
-//! duplicates.
+//! They are never parsed and re-serialized: that would round integers above 2^53, reorder members and drop duplicates.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -38,7 +37,7 @@ pub fn check_readable(field: &str, text: &str) -> Result<()> {
     }
 }
 
-/// Deserializes any value as a program would, with numbers and strings decoded, and keeps nothing.
+/// Deserializes any value as a typical client would, decoding its numbers and strings, and discards it.
 struct Readable;
 
 impl<'de> Deserialize<'de> for Readable {

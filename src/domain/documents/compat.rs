@@ -1,4 +1,5 @@
-//! Released functions that have a successor. Each forwards to it, and is re-exported at its released path.
+//! Deprecated functions, kept for compatibility. Each forwards to its replacement, and is re-exported at the path under
+//! which it was released.
 
 use meshstore_api::{
     Result,

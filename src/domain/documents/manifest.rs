@@ -28,7 +28,8 @@
 //! programs.
 //!
 //! A manifest is applied in one transaction: the valid items take effect, and the response gives an error for each of the
-//! others. A collection with `indexes` ends up with these and no others. What a manifest does not name stays as it is.
+//! others. A collection that lists `indexes` ends up with exactly those indexes. Anything that the manifest does not
+//! mention is left unchanged.
 
 use meshstore_api::{
     Error, Result,
@@ -53,7 +54,7 @@ use crate::{Write, yaml};
 
 /// Largest manifest, in bytes.
 const MAX_BYTES: usize = 1 << 20;
-/// Maximum number of collections of a manifest, and of requests for access.
+/// Maximum number of collections in a manifest, and of access requests.
 const MAX_ITEMS: usize = 100;
 /// Maximum number of problems that are reported at once.
 const MAX_REPORTED: usize = 20;
@@ -94,7 +95,7 @@ impl Problems {
         self.warnings.push(format!("{location} {rule}"));
     }
 
-    /// The members of an object; `None`, and a problem, if it is missing or not an object.
+    /// The members of an object. Records a problem and returns `None` if the value is missing or not an object.
     fn object<'v>(&mut self, location: &str, value: Option<&'v Value>) -> Option<&'v Map<String, Value>> {
         match value {
             Some(Value::Object(members)) => Some(members),
@@ -217,7 +218,7 @@ impl Manifest {
         }
     }
 
-    /// The service to which it belongs.
+    /// The service that the manifest describes.
     pub fn service(&self) -> &str {
         &self.service
     }
@@ -299,7 +300,7 @@ fn read_metadata<'v>(problems: &mut Problems, root: &'v Map<String, Value>, stri
     name
 }
 
-/// Whether a text is a version: three numbers, and possibly more after a minus or a plus.
+/// Whether a text is a semantic version: three numbers, optionally followed by a `-` or `+` suffix.
 fn is_version(text: &str) -> bool {
     let (prefix, suffix) = text.split_at(text.find(['-', '+']).unwrap_or(text.len()));
     let numbers: Vec<&str> = prefix.split('.').collect();
@@ -331,7 +332,7 @@ fn check_endpoints(problems: &mut Problems, spec: &Map<String, Value>) {
     }
 }
 
-/// Whether the dependencies include `aol-core`. Each is a name, or an object with one.
+/// Whether the dependencies include `aol-core`. A dependency is a name, or an object that contains the name.
 fn depends_on_core(spec: &Map<String, Value>) -> bool {
     let is_core = |dependency: &Value| match dependency {
         Value::String(name) => name == CORE_DEPENDENCY,
@@ -383,7 +384,8 @@ fn read_collection(problems: &mut Problems, location: &str, item: &Value) -> Opt
     Some((name.to_owned(), declaration))
 }
 
-/// The schema of a collection, which is checked when it is declared; null: it has none.
+/// Reads a collection's schema, which is validated later, when the collection is declared. An explicit null gives an
+/// empty string, which means "no schema".
 fn read_schema(problems: &mut Problems, location: &str, item: Option<&Value>) -> Option<String> {
     match item? {
         Value::Null => Some(String::new()),
@@ -437,8 +439,8 @@ fn check_duplicates<'n>(problems: &mut Problems, location: &str, names: impl Ite
     }
 }
 
-/// Declares the collections of a manifest and requests its access, as far as possible, in one transaction.
-/// `None`: there is nothing to change.
+/// Declares a manifest's collections and submits its access requests in one transaction. Invalid items are reported in
+/// the result and skipped. The write is `None` if there is nothing to change.
 ///
 /// Errors: `PermissionDenied` for the manifest of another service.
 pub fn apply(view: &View, actor: &Actor, manifest: &Manifest) -> Result<(Option<Write>, AppliedManifest)> {

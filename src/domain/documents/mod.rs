@@ -1,13 +1,13 @@
 //! The document store: JSON objects by id, in collections that services own.
 //!
-//! A document is a record in the scope of its collection, keyed by its id. The record's value is a [`StoredDocument`]; times,
-//! revision and version are those that the core keeps of every record. Types marked *frozen* are persisted: their encoding
-//! must never change.
+//! A document is a record in the scope of its collection, keyed by its id. The record's value is a [`StoredDocument`];
+//! timestamps, revision and version are the metadata that the core keeps for every record. Types marked *frozen* are
+//! persisted: their encoding must never change.
 //!
 //! * [`collection`] defines collections, [`access`] who may use them, [`index`] their indexes, and [`text`] full-text
 //!   indexes.
-//! * A filter is a [`filter::Matcher`], which is evaluated on the values that a [`json::path`] finds. [`read`] makes pages of the
-//!   documents that match, and [`aggregate`] computes others from them.
+//! * A filter is a [`filter::Matcher`], which is evaluated on the values that a [`json::path`] finds. [`read`] returns
+//!   pages of matching documents, and [`aggregate`] runs aggregation pipelines over them.
 //! * [`mod@write`] inserts, changes and deletes documents; an [`update::Update`] says how one is changed.
 //! * [`watch::DocumentWatch`] reports changes to watchers.
 //! * [`retention`] deletes documents by age, [`collection::growth`] records how collections have grown, and [`read::query_shape`] groups
@@ -20,9 +20,9 @@
 //! A collection can be migrated ([`migration`]) without rewriting its documents: each is stored as it was written, and
 //! brought to the collection's current [`shape`] when it is read.
 //!
-//! Writes use optimistic concurrency control. Each is computed on a view, and guarded by everything that it relied on (the
-//! collection, the grant that allows it, and the documents that it changes). If one of these has changed when the write is
-//! applied, it is refused and retried on a newer view.
+//! Writes use optimistic concurrency control. Each is computed on a view, and guarded by everything that it read (the
+//! collection, the grant that allows it, and the documents that it changes). If any of these has changed when the write
+//! is applied, the write is refused and retried on a newer view.
 
 pub mod access;
 pub mod aggregate;
@@ -67,7 +67,7 @@ use self::{
 /// Frozen (kind `Document`, version 1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct StoredDocument {
-    /// Who inserted it: a service, or a principal.
+    /// The service or principal that inserted the document.
     owner: String,
     /// A JSON object, without the id.
     #[serde(deserialize_with = "meshstore_api::model::zero_copy::deserialize")]
@@ -81,8 +81,8 @@ struct ShapedDocument {
     document: StoredDocument,
     /// The shape in which it was written: how many migrations had changed the documents of its collection by then.
     shape: u32,
-    /// When a caller last wrote it, if the store itself has rewritten the record since; otherwise 0, and the record's time
-    /// counts.
+    /// The time of the last write by a caller, if the store itself has rewritten the record since. Otherwise 0, and the
+    /// record's timestamp applies.
     updated_at_ms: u64,
 }
 
@@ -104,7 +104,7 @@ struct DecodedDocument {
     shape: u32,
     /// The time of the last write by a caller if the store has rewritten the record since; otherwise 0.
     updated_at_ms: u64,
-    /// The revision of the last migration that changed it without writing it; 0 if none did.
+    /// The revision of the last migration that changed the document without rewriting it; 0 if there was none.
     migrated_revision: u64,
     /// The schema of its collection; `None` until [`Collection::try_decode`](collection::Collection::try_decode) sets it.
     schema: Option<Arc<Schema>>,
@@ -131,7 +131,7 @@ fn decode_document(key: &Key, record: &Record) -> std::result::Result<DecodedDoc
     Ok(DecodedDocument { id, owner, json, shape, updated_at_ms, migrated_revision: 0, schema: None })
 }
 
-/// Whether the last write of a document was one by the store itself, which left its content as it was.
+/// Whether the document's last write was an internal rewrite by the store, which did not change its content.
 fn is_internal_rewrite(key: &Key, record: &Record) -> bool {
     decode_document(key, record).is_ok_and(|decoded| decoded.updated_at_ms > 0)
 }
@@ -141,12 +141,12 @@ impl DecodedDocument {
         std::str::from_utf8(&self.json).unwrap_or_default()
     }
 
-    /// When a caller last wrote it, in milliseconds since 1970.
+    /// The time of the last write by a caller, in milliseconds since 1970.
     fn updated_at_ms(&self, record: &Record) -> u64 {
         if self.updated_at_ms > 0 { self.updated_at_ms } else { record.updated_at_ms }
     }
 
-    /// The revision since which it has its present content.
+    /// The revision at which its content last changed, by a write or a migration.
     fn revision(&self, record: &Record) -> u64 {
         record.mod_revision.max(self.migrated_revision)
     }

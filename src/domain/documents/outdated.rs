@@ -1,5 +1,5 @@
-//! For an [erasure](crate::erasure): rewrites the documents that still store what a [migration](super::shape) has removed or
-//! changed.
+//! The step of an [erasure](crate::erasure) that rewrites documents whose stored form still contains data that a
+//! [migration](super::shape) has removed or changed.
 
 use meshstore_api::{
     Result,
@@ -19,15 +19,15 @@ use crate::{
     list::successor,
 };
 
-/// How many documents a step looks at.
+/// Number of documents that one step scans.
 const STEP_DOCUMENTS: usize = 128;
 /// A step stops rewriting documents after this many bytes.
 const STEP_BYTES: usize = 256 << 10;
 
-/// Scans collections in the order of their scopes, which a swap of their names does not change.
+/// Scans collections in scope order, which is not affected by swapping collection names.
 #[derive(Default)]
 pub(crate) struct OutdatedDocuments {
-    /// The collections up to this one are clean.
+    /// The collections up to and including this scope have no outdated documents left.
     clean: Option<ScopeId>,
     current: Option<Position>,
 }
@@ -35,7 +35,7 @@ pub(crate) struct OutdatedDocuments {
 struct Position {
     collection: String,
     scope: ScopeId,
-    /// The documents before this id are clean.
+    /// The id at which the scan resumes. No document before it is outdated.
     from: Vec<u8>,
 }
 
@@ -63,7 +63,7 @@ impl OutdatedDocuments {
     }
 }
 
-/// The collections that may have such documents, in the order of their scopes.
+/// The collections that may have outdated documents, in scope order.
 fn migrated(view: &View, erasure: &Erasure) -> Result<Vec<Collection>> {
     let mut migrated = Vec::new();
     for (key, record) in view.records(collection::SCOPE, &[], None, usize::MAX)? {
@@ -97,7 +97,7 @@ fn rewrite_outdated(view: &View, collection: &Collection, page: &[(Key, Record)]
         if bytes >= STEP_BYTES || !collection.discards_since(collection.shape_of(view, key, record)?) {
             continue;
         }
-        // The migration's job gives documents index entries that a rewrite would remove.
+        // A pending migration's job adds index entries to documents, and a rewrite would remove them.
         if collection.pending_migration().is_some() {
             return Ok(Progress::Wait);
         }

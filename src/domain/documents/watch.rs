@@ -1,12 +1,12 @@
 //! Watches (change streams) on the documents of a collection that match a filter.
 //!
-//! A document that begins to match is reported as created, and one that no longer matches as deleted.
-//! So the initial content, the changes, and what a client merges after a reset all describe the same set.
+//! A document that begins to match is reported as created, and one that no longer matches as deleted. That way the
+//! initial snapshot, the change events, and what a client merges after a reset all describe the same set of documents.
 //!
-//! A watch ends with its collection: another one under the same name may have another owner. It also ends with the right to
-//! read it. This is checked whenever the watcher's grant changes, and before each message on the newest view, so nothing
-//! that was written after a revocation is sent. A watch that begins at an older revision also shows what was there before the
-//! grant, to those who may read now.
+//! A watch ends when its collection is dropped, since a new collection with the same name may have another owner. It
+//! also ends when the watcher loses read permission. The permission is checked whenever the watcher's grant changes,
+//! and on the newest view before each message, so nothing written after a revocation is sent. A caller who has read
+//! permission now may start a watch at a revision from before the grant.
 
 use meshstore_api::{
     Error, Result,
@@ -110,7 +110,8 @@ impl DocumentWatch {
         Ok(())
     }
 
-    /// If a transaction changes the collection's record, moves the watch to just before it. Returns whether it does.
+    /// If the transaction changes the collection's record, moves the watch to just before the transaction and returns
+    /// true.
     pub(crate) fn seek_before(&mut self, view: &View, commit: &Commit) -> Result<bool> {
         for change in &commit.changes {
             if let meshstore_core::Change::Record { key, old, .. } = change
@@ -127,12 +128,13 @@ impl DocumentWatch {
         record.as_ref().map(|record| Collection::open(view, &self.name, record.clone())).transpose()
     }
 
-    /// Whether a changed record concerns this watch: it is a document, or one on which the watch depends.
+    /// Whether a changed record concerns this watch: it is one of the collection's documents, or a record that the
+    /// watch depends on.
     pub(crate) fn selects(&self, key: &Key) -> bool {
         Some(key.scope()) == self.documents() || self.depends_on(key)
     }
 
-    /// Translates the change of a record by a transaction, and advances the watch past it.
+    /// Translates a transaction's change to one record into a watch event, if any, and advances the watch past it.
     ///
     /// Errors: `NotFound` when the collection is dropped; `NoLongerCovered` when a migration takes effect or the collection
     /// is swapped with another, since these change documents without writing them.
@@ -188,7 +190,7 @@ impl DocumentWatch {
         Ok(matches.then(|| decoded.into_response(record, &Projection::default())))
     }
 
-    /// A part of the current documents, beginning at a position.
+    /// Reads one chunk of the currently matching documents, starting at `from`.
     pub(crate) fn part(&self, view: &View, filter: &Filter, from: &[u8]) -> Result<Part> {
         let Some(documents) = self.documents() else { return Ok(Part::default()) };
         filter.part(view, documents, from, |key, record| {

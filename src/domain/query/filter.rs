@@ -78,12 +78,12 @@ impl Matcher {
         self.root.holds(&is_true, &|test| test.holds_like_mongodb(document))
     }
 
-    /// Whether the filter holds if `is_true` decides its conditions.
+    /// Evaluates the filter's boolean structure, using `is_true` to evaluate each condition.
     pub fn holds(&self, is_true: &impl Fn(&Test) -> bool) -> bool {
         self.root.holds(is_true, is_true)
     }
 
-    /// Like [`holds`](Self::holds), if `like_mongodb` decides the conditions that compare as MongoDB does.
+    /// Like [`holds`](Self::holds), but uses `like_mongodb` to evaluate the conditions that have MongoDB's semantics.
     pub(crate) fn holds_with(&self, is_true: &impl Fn(&Test) -> bool, like_mongodb: &impl Fn(&Test) -> bool) -> bool {
         self.root.holds(is_true, like_mongodb)
     }
@@ -102,14 +102,15 @@ impl Matcher {
         tests
     }
 
-    /// Further such conditions, which hold only for documents that have no list on the path of their field.
+    /// Conditions in addition to those of `conjuncts`, which hold only for matching documents that have no list on the
+    /// path of the condition's field.
     pub(crate) fn conjuncts_without_lists(&self) -> Vec<&Test> {
         let mut tests = Vec::new();
         self.root.conjuncts(&mut Vec::new(), &mut tests);
         tests
     }
 
-    /// About how many times a value is read to evaluate it.
+    /// The approximate cost of evaluating the filter, in passes over a value.
     pub(crate) fn cost(&self) -> usize {
         self.root.cost()
     }

@@ -1,7 +1,7 @@
 //! A JSON scanner: finds the value at a path in a JSON text, and skips all other values without parsing them.
 //!
-//! To skip a value, its strings and brackets are enough: the text was checked when it was stored. This takes a fraction of the time
-//! of a parser, which looks at every number and every escape.
+//! Skipping a value only requires tracking strings and brackets, since the text was validated when it was stored. That
+//! takes a fraction of the time of a parser, which decodes every number and every escape.
 
 use std::{borrow::Cow, iter};
 
@@ -21,7 +21,7 @@ pub(crate) struct Member<'a> {
     pub(crate) value: &'a str,
 }
 
-/// Capacity for this many members is allocated at once.
+/// The initial capacity for an object's members.
 const TYPICAL_MEMBERS: usize = 16;
 
 /// The start and end offsets of a value in the text.
@@ -29,7 +29,7 @@ type Span = (usize, usize);
 
 /// The result of looking for a path in one value.
 struct Lookup {
-    /// What is at the path; `None` if the value has no such part.
+    /// The span of the value at the path; `None` if there is none.
     found: Option<Span>,
     /// The end of the whole value, where scanning continues.
     end: usize,
@@ -70,7 +70,8 @@ impl<'a> JsonScanner<'a> {
         self.items(b'[', move |at| self.value(at))
     }
 
-    /// The items between the commas after an opening bracket. `read` returns the item at an offset, and its end.
+    /// Iterates over the comma-separated items after an opening bracket. `read` returns the item at an offset, and its
+    /// end.
     fn items<T>(self, bracket: u8, read: impl Fn(usize) -> Option<(T, usize)>) -> impl Iterator<Item = T> {
         let mut at = 0;
         iter::from_fn(move || {
@@ -229,7 +230,7 @@ fn quote_or_backslash(bytes: &[u8]) -> Option<usize> {
     let (words, rest) = bytes.as_chunks::<8>();
     for (at, word) in words.iter().enumerate() {
         let word = u64::from_le_bytes(*word);
-        // The lowest high bit that is set marks the first byte that is 0, here one that equals `byte`.
+        // XOR zeroes the bytes that equal `byte`. In the result, the lowest set bit marks the first zero byte.
         let equal = |byte: u8| {
             let zero = word ^ (LOW_BITS * u64::from(byte));
             zero.wrapping_sub(LOW_BITS) & !zero & HIGH_BITS

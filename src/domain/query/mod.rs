@@ -7,9 +7,9 @@
 //!   dots, into the value or after `$value.` or `$metadata.`. A number selects an element of a list. Dots and backslashes in
 //!   names are written `\.` and `\\`. A field that the value lacks is not looked up in the attributes: its meaning would then
 //!   depend on the data, and no index could follow it.
-//! * **A missing field satisfies no condition**, not even `ne` or `nin`. A value that is bytes has only `$key` and `$metadata`.
-//!   `not` negates the result of its condition, so `not (a eq 1)` is true if there is no `a`. A condition may ask for MongoDB's
-//!   treatment of missing fields and lists instead.
+//! * **A missing field satisfies no condition**, not even `ne` or `nin`. A binary value has only `$key` and
+//!   `$metadata`. `not` negates the result of its condition, so `not (a eq 1)` is true if there is no `a`. A condition
+//!   may opt into MongoDB's treatment of missing fields and lists instead.
 //! * **Nothing is rounded.** Numbers are compared as decimals ([`decimal`]). Texts are compared by their bytes, which is the
 //!   order of their code points. False is less than true, and null equals null. Lists are equal element by element, objects
 //!   member by member in any order; if a member occurs twice, the last one counts.

@@ -1,11 +1,11 @@
 //! The arithmetic of updates, counters and aggregations, and how its results are written.
 //!
-//! JSON has one type of number, but its readers choose theirs by the spelling: `2` is an integer and `2.0` a float, and the
-//! Python package reads `2.50E-0` as a `Decimal`. So a result is spelled like the numbers that it was computed from:
+//! JSON has a single number type, but parsers choose a type from the notation: `2` is an integer and `2.0` a float, and
+//! the Python package reads `2.50E-0` as a `Decimal`. So a result is written in the notation of its operands:
 //!
 //! * It has at least as many decimal places as either of them: 10.10 + 0.2 = 10.30.
 //! * It is a decimal if one of them is.
-//! * Otherwise an integer stays one as long as the result is whole, however long it is.
+//! * Otherwise an integer stays an integer as long as the result is whole, however many digits it has.
 //!
 //! Arithmetic is exact, but a result that is computed from floats is [rounded](Number::rounded_like) before it is stored. Otherwise a
 //! client would read it with fewer digits, and a filter for that value would match nothing.
@@ -17,7 +17,7 @@ const DECIMAL_MARK: &str = "E-0";
 /// The digits of a decimal quotient, as in IEEE 754's decimal128.
 const QUOTIENT_DIGITS: usize = 34;
 
-/// A number with its spelling.
+/// A number, together with the notation in which it was written.
 #[derive(Clone, Debug)]
 pub(crate) struct Number {
     pub(crate) value: Decimal,
@@ -28,7 +28,7 @@ pub(crate) struct Number {
     is_exact: bool,
 }
 
-/// The type that a reader gives to a number.
+/// The type that a JSON parser gives to a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Integer,
@@ -61,12 +61,13 @@ impl Number {
         Some(Self { value, kind, places, is_exact: false })
     }
 
-    /// The same number, as one whose results are never rounded.
+    /// The same number, marked so that results computed from it are never rounded.
     pub(crate) fn exact(&self) -> Self {
         Self { is_exact: true, ..self.clone() }
     }
 
-    /// Rounds a result to the nearest float. Integers and decimals stay exact, as does a result of an operand that no float can hold.
+    /// Rounds a result to the nearest float. Integers and decimals stay exact, and so does a result with an operand
+    /// that is marked exact or that no float can represent.
     pub(crate) fn rounded_like(self, operands: [&Self; 2]) -> Self {
         let may_round = |operand: &Self| {
             let is_float = || operand.nearest_float().is_some_and(|float| float == operand.value);

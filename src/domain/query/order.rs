@@ -44,8 +44,8 @@ pub struct By {
     pub descending: bool,
 }
 
-/// Encodes the sort fields of a document. With `max_length`, texts are truncated after this many bytes and numbers after this many
-/// digits; also returns whether any was.
+/// Encodes the sort fields of a document. With `max_length`, texts are truncated to this many bytes and numbers to this
+/// many digits. Also returns whether any field was truncated.
 pub fn key(document: &Document<'_>, by: &[By], max_length: Option<usize>) -> (Vec<u8>, bool) {
     let mut bytes = Vec::with_capacity(by.len() * TYPICAL_FIELD_BYTES);
     let mut truncated = false;
@@ -76,14 +76,14 @@ fn append(value: Option<&Value<'_>>, descending: bool, max_length: Option<usize>
     truncated
 }
 
-/// What an index entry holds of a field.
+/// A field's value, as far as an index entry holds it.
 #[derive(Clone, Debug)]
 pub enum IndexedValue {
     /// The record lacks the field.
     Missing,
     /// The complete value.
     Whole(Value<'static>),
-    /// A part of the value: it is a list or an object, or may have been truncated.
+    /// The entry does not hold the whole value: it is a list or an object, or may have been truncated.
     InPart,
 }
 
@@ -93,7 +93,8 @@ pub fn decode_entry(entry: &[u8], by: &[By]) -> Option<Vec<IndexedValue>> {
     by.iter().map(|by| decoder.next(by.descending)).collect()
 }
 
-/// Like [`decode_entry`] for the first fields of an entry, whose values replace those in `values`. Returns their encoding.
+/// Like [`decode_entry`], but decodes only the leading fields `by`, replacing the contents of `values`. Returns the
+/// part of the entry that encodes them.
 pub(crate) fn decode_fields<'e>(entry: &'e [u8], by: &[By], values: &mut Vec<IndexedValue>) -> Option<&'e [u8]> {
     let mut decoder = Decoder { rest: entry.iter(), inverted: false };
     values.clear();
@@ -190,7 +191,7 @@ pub fn text_prefix(text: &[u8], descending: bool, max_length: usize) -> Vec<u8> 
     directed(bytes, descending)
 }
 
-/// The first byte of the encodings of a value's type, lowest and highest; `None` for types without an order.
+/// The lowest and the highest first byte with which values of this type are encoded; `None` for types without an order.
 pub fn type_bounds(value: &Value<'_>) -> Option<(u8, u8)> {
     match value {
         Value::Bool(_) => Some((FALSE, TRUE)),

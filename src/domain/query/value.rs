@@ -104,7 +104,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Copies what is borrowed.
+    /// Converts to an owned value, copying any borrowed data.
     pub fn into_owned(self) -> Value<'static> {
         match self {
             Self::Null => Value::Null,

@@ -1,4 +1,4 @@
-//! The values that one of MongoDB's filters finds under a path. There may be several, since the path leads through lists.
+//! Finds the values under a path as MongoDB's filters do. There may be several, since a path can lead through lists.
 
 use std::collections::HashSet;
 
@@ -9,7 +9,7 @@ use super::value::{self, Segment, Value};
 /// A value that a filter finds.
 #[derive(Clone, Debug)]
 pub(crate) struct FoundValue<'a> {
-    /// `None`: the value is missing.
+    /// `None` if the value is missing.
     pub(crate) value: Option<Value<'a>>,
     /// Whether the elements of a list are examined as well. They are not if the path selected this list by its position in an
     /// outer list.
@@ -50,8 +50,8 @@ pub(crate) fn elements<'v>(value: &'v Value<'_>) -> Vec<Value<'v>> {
 /// Follows a path through a text, as MongoDB's filters do.
 struct FilterWalk<'a> {
     found: Vec<FoundValue<'a>>,
-    /// Visited positions: the offset in the text, and how much of the path was left there. A number in a path leads to the same
-    /// element twice, so without this the work would double on every level.
+    /// Visited positions: the address in the text, and the remaining length of the path. A numeric segment can reach
+    /// the same element in two ways, so without this the work would double on every level.
     visited: HashSet<(usize, usize)>,
 }
 

@@ -1,9 +1,9 @@
 //! Backfill: processes existing records in the background, for online index builds and migrations of collections.
 //!
-//! Each step scans a limited number of records, in order of their keys, and makes one transaction. It updates the records
-//! that need it, and stores the progress. The transaction is guarded by the definition, the progress, and each
-//! record that it updates. So it does not matter who runs a step or how often, and a new leader continues where the last one
-//! stopped.
+//! Each step scans a limited number of records in key order, and produces one transaction, which updates the records
+//! that need it and stores the progress. The transaction is guarded by the definition, the progress record, and each
+//! record that it updates. So it does not matter who runs a step or how often, and a new leader continues where the
+//! last one stopped.
 //!
 //! *Why it terminates under concurrent writes*: a write that follows the new definition indexes or migrates its record itself. So
 //! a record whose guard made a step fail needs no update when the step is retried. Retries also use smaller batches, so that less
@@ -74,7 +74,8 @@ pub(crate) trait BackfillTarget: Sized {
     fn guard(&self) -> Compare;
     /// The scope of the records to process.
     fn records(&self) -> ScopeId;
-    /// The operation that updates a record, if it needs one; or the reason why the record does not fit.
+    /// The operation that updates a record, if it needs one, or the violation if the record cannot be indexed or
+    /// migrated.
     fn process(
         &self,
         view: &View,
@@ -93,15 +94,15 @@ pub(crate) trait BackfillTarget: Sized {
     ) -> Result<(Vec<Compare>, Vec<Operation>)>;
 }
 
-/// The operation that gives a record these index entries, if it has others.
+/// The operation that sets a record's index entries; `None` if it already has exactly these.
 pub(crate) fn reindexed(key: &Key, record: &Record, entries: Vec<Entry>) -> Option<Operation> {
     (record.entries != entries).then(|| Operation::Reindex { key: key.clone(), entries })
 }
 
-/// Works on one index or migration after the other, until all are finished.
+/// The background job that works through unfinished index builds or migrations, one at a time.
 #[derive(Debug)]
 pub struct Build<T> {
-    /// When there was nothing to do: the revision of the last change to any progress record.
+    /// Set while there is nothing to do, to the revision of the last change to any progress record.
     idle_at: Option<u64>,
     /// Max records that the next step updates.
     max_updates: usize,
@@ -122,7 +123,7 @@ impl<T: BackfillTarget> Sweep for Build<T> {
         }
         let view = (context.view)()?;
         let Some(ProgressRecord { key, checkpoint, revision }) = first_unfinished::<T>(&view)? else {
-            // A change that this view does not show yet is examined the next time.
+            // If this view does not include the last change yet, check again on the next step.
             self.idle_at = (last_change <= view.revision()).then_some(last_change);
             return Ok(Step::Rest(PAUSE_MS));
         };
@@ -165,7 +166,7 @@ fn first_unfinished<T: BackfillTarget>(view: &View) -> Result<Option<ProgressRec
     }
 }
 
-/// For an erasure: moves a cursor that is the key of a deleted record.
+/// An erasure step that moves one backfill cursor off the key of a deleted record, so that the key is no longer stored.
 pub(crate) fn erase_cursors<T: BackfillTarget>(view: &View, _: &Erasure) -> Result<Progress> {
     for (key, record) in view.records(T::PROGRESS, &[], None, usize::MAX)? {
         if let Some(Checkpoint { target: name, processed, last_key }) = T::checkpoint(view, &key, &record)?
@@ -180,8 +181,8 @@ pub(crate) fn erase_cursors<T: BackfillTarget>(view: &View, _: &Erasure) -> Resu
     Ok(Progress::Done)
 }
 
-/// For a cursor whose record is deleted: the key of the preceding record, which leaves the same records to process. `None` if the
-/// cursor may stay.
+/// If a cursor's record has been deleted, returns the key of the preceding record, from which the same records remain
+/// to be processed. `None` if the cursor need not move.
 pub(crate) fn moved_cursor(view: &View, records: ScopeId, last_key: &[u8]) -> Result<Option<Bytes>> {
     let last_processed = view.records_back(records, &[], Some(&successor(last_key)), 1)?;
     let moved = last_processed.first().map(|(key, _)| key.user_bytes()).unwrap_or_default();

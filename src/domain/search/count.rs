@@ -12,8 +12,8 @@ use super::{
 };
 use crate::query::filter::Test;
 
-/// Counts the records that match. `conjuncts`: conditions that hold for all of them. `report` receives the explanation, even if
-/// the count fails; its `values_examined` are the records that had to be read.
+/// Counts the matching records. `conjuncts` are conditions that hold for all of them. `report` receives the
+/// explanation, even if the count fails; its `values_examined` is the number of records that had to be read.
 ///
 /// `None` if no index is suitable, and the records must be read. An index is suitable if it has all fields of the filter, and
 /// narrows the search as much as any other. Also `None` if the filter narrows the range of keys, since scanning that range may

@@ -1,7 +1,8 @@
 //! Evaluates a filter on the entries of a covering index, one that has all fields of the filter.
 //!
-//! An index entry holds the fields of its record, so it tells whether the record matches. The exception is a field that the entry
-//! does not hold as a whole, such as a long text or a list: then the record has to be examined.
+//! An index entry holds its record's indexed fields, which is enough to decide whether the record matches. The
+//! exception is a field that the entry does not hold completely, such as a long text or a list: then the record has to
+//! be read.
 
 use meshstore_api::model::key::PREFIX_BYTES;
 use meshstore_core::{View, view::IndexEntry};
@@ -33,7 +34,8 @@ pub(super) struct EntryFilter<'f, S> {
     /// The fields of the index, up to the last one that the filter needs.
     by: &'f [By],
     needs_key: bool,
-    /// The encoding of these fields in the previous entry, their values, and the verdict. Consecutive entries often have the same.
+    /// The encoding of these fields in the previous entry, cached along with their values and the verdict, since
+    /// consecutive entries often have equal fields.
     last_encoded: Vec<u8>,
     values: Vec<IndexedValue>,
     last_verdict: Option<bool>,

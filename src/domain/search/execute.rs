@@ -48,7 +48,7 @@ struct Page<T> {
 pub(super) struct LastRecord {
     pub(super) sort_key: Vec<u8>,
     /// Its key within the scope.
-    pub(super) name: Bytes,
+    pub(super) user_key: Bytes,
     pub(super) record: Record,
 }
 
@@ -74,16 +74,16 @@ impl<'r, S: Searchable> Executor<'r, S> {
         Self { source, view, paging, page, explanation, reads_entries: false, filter_cost, unchecked_bytes: 0 }
     }
 
-    /// Fills the page. Errors: `InvalidArgument` for a cursor that this store did not make; `Refused` if sorting would take too
-    /// much memory.
+    /// Fills the page. Errors: `InvalidArgument` for a cursor that this store did not issue; `Refused` if sorting would
+    /// take too much memory.
     pub(crate) fn fill(&mut self, plan: &Plan<'_>) -> Result<()> {
         self.fill_items(plan)?;
         let Some((key, record)) = self.page.last.take().filter(|_| self.page.has_more) else { return Ok(()) };
-        let name = key.user_bytes();
+        let user_key = key.user_bytes();
         self.page.next_position = Some(match self.paging.sorted {
-            false => name,
+            false => user_key,
             true => {
-                [name.as_ref(), &sort_key_checksum(&self.source.sort_key(self.view, &key, &record)?)].concat().into()
+                [user_key.as_ref(), &sort_key_checksum(&self.source.sort_key(self.view, &key, &record)?)].concat().into()
             }
         });
         Ok(())
@@ -101,14 +101,14 @@ impl<'r, S: Searchable> Executor<'r, S> {
         match (plan, after) {
             (Plan::Ordered(path), after) => {
                 // All records in its ranges have the same entry, so they are in key order.
-                let key = after.map(|name| self.source.records().key(&name));
+                let key = after.map(|user_key| self.source.records().key(&user_key));
                 let from = key.and_then(|key| path.position(&key)).map(|position| successor(&position));
                 let mut filter = self.entry_filter(path.index);
                 self.scan_index(path, from, |executor, entry| executor.offer_entry(filter.as_mut(), entry))
             }
             (Plan::Candidates(Candidates { keys, ranked: true, .. }), after) => self.fill_ranked(keys, after),
             (plan, after) => {
-                let from = after.map(|name| successor(&name));
+                let from = after.map(|user_key| successor(&user_key));
                 self.for_each_candidate(plan, from, Self::offer)
             }
         }
@@ -159,9 +159,9 @@ impl<'r, S: Searchable> Executor<'r, S> {
     fn resolve_cursor(&self, position: &Bytes) -> Result<LastRecord> {
         let malformed = || Error::invalid("cursor", "", "must be the next_cursor of the previous page, unchanged");
         let checksum_start = position.len().checked_sub(CHECKSUM_BYTES).ok_or_else(malformed)?;
-        let name = position.slice(..checksum_start);
+        let user_key = position.slice(..checksum_start);
         let checksum = position.slice(checksum_start..);
-        let key = self.source.records().key(&name);
+        let key = self.source.records().key(&user_key);
         // Unless the cursor is forged, the record exists in the committed state of this revision.
         let is_committed = self.view.committed().record(&key)?.is_some();
         let record =
@@ -170,7 +170,7 @@ impl<'r, S: Searchable> Executor<'r, S> {
         if sort_key_checksum(&sort_key) != *checksum {
             return Err(cursor_record_changed());
         }
-        Ok(LastRecord { sort_key, name, record })
+        Ok(LastRecord { sort_key, user_key, record })
     }
 
     /// Reads a record that an index refers to.
@@ -193,7 +193,8 @@ impl<'r, S: Searchable> Executor<'r, S> {
         if self.view.is_uncommitted() { None } else { EntryFilter::new(self.source, self.view, index) }
     }
 
-    /// Accounts for evaluating the filter on this many bytes, before that is done: a large record and a long filter take time.
+    /// Accounts in advance for evaluating the filter on this many bytes, since a large record and a long filter can
+    /// take a long time.
     fn charge(&mut self, bytes: usize) -> Result<()> {
         self.unchecked_bytes += (bytes + EXAMINE_OVERHEAD_BYTES) * self.filter_cost;
         while self.unchecked_bytes >= BYTES_PER_CHECK {
@@ -229,8 +230,8 @@ impl<'r, S: Searchable> Executor<'r, S> {
         if self.examine(&key, &record)? { self.accept(key, Some(record)) } else { Ok(true) }
     }
 
-    /// Like [`offer`](Self::offer), for the record of an index entry. If the entry tells whether it matches, the record is read only
-    /// to be returned. It counts as examined either way.
+    /// Like [`offer`](Self::offer), for the record of an index entry. If the entry is enough to evaluate the filter,
+    /// the record is read only if it is returned. It counts as examined either way.
     pub(super) fn offer_entry(&mut self, filter: Option<&mut EntryFilter<'_, S>>, entry: &IndexEntry) -> Result<bool> {
         let key = &entry.record_key;
         let Some(matches) = filter.map_or(Ok(None), |filter| self.examine_entry(filter, entry))? else {
@@ -258,7 +259,7 @@ impl<'r, S: Searchable> Executor<'r, S> {
         let record = record.map_or_else(|| self.record(&key), Ok)?;
         let is_first = self.page.items.is_empty();
         let (item, bytes) = match self.source.item(self.view, &key, &record) {
-            // The item fits on no page. The items before it are returned first; the next page reports the error.
+            // The item is too large for any page. Return the items before it first; the next page reports the error.
             Err(Error::Refused(_)) if !is_first => {
                 self.page.has_more = true;
                 return Ok(false);
@@ -276,8 +277,8 @@ impl<'r, S: Searchable> Executor<'r, S> {
         Ok(true)
     }
 
-    /// Calls `visit` for each record that the plan finds, until it returns false. The records come in key order, unless the plan
-    /// reads an index in its order. `from`: the first key to visit, if they come in key order.
+    /// Calls `visit` for each record that the plan finds, until it returns false. The records come in key order, unless
+    /// the plan reads an index in its order. If they come in key order, `from` is the first key to visit.
     pub(super) fn for_each_candidate(
         &mut self,
         plan: &Plan<'_>,
@@ -352,7 +353,7 @@ impl<'r, S: Searchable> Executor<'r, S> {
         needed.min(READ_BATCH_BYTES / largest.max(1)).min(read * 2).clamp(READ_BATCH, MAX_READ_BATCH)
     }
 
-    /// How many records the rest of the page needs if as many of them match as so far.
+    /// Estimates how many more records must be read to fill the page, assuming that the match rate stays the same.
     fn estimate_remaining_reads(&self) -> usize {
         let found = self.paging.offset - self.page.to_skip + self.page.items.len();
         let missing = (self.paging.limit - self.page.items.len()).saturating_add(self.page.to_skip).saturating_add(1);
@@ -360,7 +361,8 @@ impl<'r, S: Searchable> Executor<'r, S> {
         missing.saturating_mul(examined / found.max(1))
     }
 
-    /// Puts records on the page that are in the requested order already. `after`: the last record of the previous page.
+    /// Fills the page from keys that are already in the requested order. `after` is the key of the previous page's last
+    /// record.
     fn fill_ranked(&mut self, keys: &[Bytes], after: Option<Bytes>) -> Result<()> {
         let from = match after {
             None => 0,

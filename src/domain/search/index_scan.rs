@@ -7,7 +7,7 @@ use meshstore_core::view::IndexEntry;
 use super::{
     Executor, Searchable,
     execute::LastRecord,
-    plan::{ENTRIES, IndexPath, Span, position_of},
+    plan::{ENTRY_BATCH, IndexPath, Span, position_of},
 };
 use crate::list::successor;
 
@@ -48,13 +48,13 @@ impl<S: Searchable> Executor<'_, S> {
             }
             let Some(last) = page.last().filter(|_| !is_last_batch) else { return Ok(true) };
             start = successor(&last.position);
-            batch_size = (batch_size * 2).min(ENTRIES);
+            batch_size = (batch_size * 2).min(ENTRY_BATCH);
         }
     }
 
     /// How many entries to read first: as many as a page is likely to need.
     fn first_batch_size(&self) -> usize {
-        self.paging.limit.saturating_add(1).clamp(1, ENTRIES)
+        self.paging.limit.saturating_add(1).clamp(1, ENTRY_BATCH)
     }
 
     /// Like [`scan_index`](Self::scan_index), but reads the index backwards. Records with equal fields must still come in key
@@ -77,7 +77,8 @@ impl<S: Searchable> Executor<'_, S> {
             }
             visited_from = Some(Bytes::from(start));
         }
-        // One more since the lowest group is read again, and one since the range includes a bound that the filter may exclude.
+        // Read two extra entries: one because the lowest group is read again, and one because the range includes a
+        // bound that the filter may exclude.
         let mut batch_size = self.first_batch_size() + 2;
         for Span { start, end } in path.spans.iter().rev() {
             let mut end = [visited_from.as_ref(), end.as_ref()].into_iter().flatten().min().cloned();
@@ -101,7 +102,7 @@ impl<S: Searchable> Executor<'_, S> {
                     return Ok(());
                 }
                 end = Some(next.into());
-                batch_size = (batch_size * 2).min(ENTRIES);
+                batch_size = (batch_size * 2).min(ENTRY_BATCH);
             }
         }
         missing_entry.map_or(Ok(true), |missing_entry| self.scan_span(path, missing_entry, &mut visit)).map(drop)
@@ -126,8 +127,8 @@ impl<S: Searchable> Executor<'_, S> {
     pub(super) fn fill_in_index_order(&mut self, path: &IndexPath<'_>, after: Option<LastRecord>) -> Result<()> {
         let last = match after {
             None => None,
-            Some(LastRecord { name, record, .. }) => {
-                let key = self.source.records().key(&name);
+            Some(LastRecord { user_key, record, .. }) => {
+                let key = self.source.records().key(&user_key);
                 Some((self.source.entry(self.view, path.index, &key, &record)?, key))
             }
         };

@@ -2,20 +2,24 @@
 //!
 //! A search finds the matching records, in the requested order, page by page, with the help of indexes.
 //!
-//! A [`Searchable`] describes what is searched: the values of a namespace, or the documents of a collection. [`mod@plan`] chooses what
-//! to read, [`execute`] reads it and makes the page. Where an index has all fields of the filter, that is evaluated on its
-//! entries ([`entry_filter`]): then only the records of the page are read, and none for a [`mod@count`].
+//! A [`Searchable`] describes what is searched: the values of a namespace, or the documents of a collection.
+//! [`mod@plan`] chooses what to read, and [`execute`] reads it and builds the page. If an index covers all fields of
+//! the filter, the filter is evaluated on its entries ([`entry_filter`]): then only the records of the page are read,
+//! and none for a [`mod@count`].
 //!
-//! * **Order**: by the sort fields, then by key; without sort fields by key. An index could often be faster in its own order.
-//!   But results must not depend on which indexes exist, nor on the backend.
-//! * **Pages** all show the revision of the first one. A cursor names the last record that was returned, and nothing of the plan.
-//!   The position of that record, in an index or among sorted records, is looked up at that revision. So cursors work on all
-//!   nodes and releases. Only inside a transaction can that record change between pages. An unsorted query then continues after
-//!   its key; a sorted query whose sort fields were changed has to begin again.
-//! * **Memory**: a page that must be sorted keeps only keys and sort fields ([`sort`]). If those of its own records, and of the
-//!   ones that its offset skips, exceed [`limits::SORT_BYTES`], the search is refused with advice.
-//! * **Time**: for every few kilobytes that its filter processes, the search checks whether the caller still waits. So an
-//!   abandoned search ends soon, and a view can tell from the number of checks how much work was done.
+//! * **Order**: by the sort fields, then by key; without sort fields, by key. Returning results in an index's own order
+//!   would often be faster, but results must not depend on which indexes exist, nor on the backend.
+//! * **Pages** are all read at the revision of the first one. A cursor identifies the last record that was returned,
+//!   and says nothing about the plan. That record's position, in an index or among sorted records, is looked up at that
+//!   revision. So cursors work on all nodes and releases. Only inside a transaction can that record change between
+//!   pages. An unsorted query then continues after its key; a sorted query must be restarted if the record's sort
+//!   fields were changed.
+//! * **Memory**: a sort keeps only keys and sort fields ([`sort`]). If these exceed [`limits::SORT_BYTES`] for the
+//!   page's records plus the records that its offset skips, the search is refused with an error that says how to avoid
+//!   this.
+//! * **Time**: for every few kilobytes that its filter processes, the search checks whether the caller is still
+//!   waiting. So an abandoned search ends soon, and a view can estimate from the number of checks how much work was
+//!   done.
 //!
 //! Invariants of an index: each record that it covers has at least one entry in it. The entries depend on the record alone, and are
 //! encoded by [`order`](super::query::order), so they have the order of the fields. Special entries, the *marks* ([`MARK_PREFIX`]),
@@ -41,7 +45,7 @@ pub(super) use self::{
     entry_filter::IndexedFields,
     execute::{BYTES_PER_CHECK, Executor},
     phantoms::phantom_guards,
-    plan::{Candidates, ENTRIES, Plan, Span, plan, plan_count},
+    plan::{Candidates, ENTRY_BATCH, Plan, Span, plan, plan_count},
 };
 use super::{
     list::{Cursor, page_limit},
@@ -88,11 +92,13 @@ pub(super) trait Searchable {
 
     /// The scope of its records.
     fn records(&self) -> ScopeId;
-    /// A text that identifies the filter and the order; `None` if other callers would get other results.
+    /// A cache key that identifies the filter and the order; `None` if the results must not be cached, for instance
+    /// because other callers would get different ones.
     fn cache_name(&self) -> Option<&str>;
-    /// About how many times the filter reads a record.
+    /// The approximate cost of evaluating the filter, in passes over a record.
     fn filter_cost(&self) -> usize;
-    /// The fields of an index on which the filter can be evaluated, and [`Field::Key`] if it needs the key; `None` if it needs more.
+    /// The index fields that the filter needs, including [`Field::Key`] if it needs the key; `None` if the index does
+    /// not cover the filter.
     fn fields_for_filter<'i>(&'i self, view: &View, index: &'i SearchIndex) -> Option<Vec<&'i Field>>;
     /// Whether the record with these fields matches the filter; `None` if they are not enough to decide.
     fn matches_fields(&self, fields: &IndexedFields<'_>) -> Option<bool>;
@@ -119,7 +125,7 @@ pub(super) struct Paging {
     offset: usize,
     /// The last record of the previous page.
     after: Option<Cursor>,
-    /// A hash of the search, by which a cursor of another search is recognised.
+    /// A hash of the search, used to reject a cursor of another search.
     fingerprint: u64,
     /// Whether there are sort fields.
     sorted: bool,
@@ -176,7 +182,8 @@ impl Paging {
         self.zero_limit
     }
 
-    /// Checks that the cursor fits the view. Errors: `InvalidArgument` for a cursor that this store did not make.
+    /// Checks that the cursor is valid for the view. Errors: `InvalidArgument` for a cursor that this store did not
+    /// issue.
     pub(super) fn check(&self, view: &View) -> Result<()> {
         self.after.as_ref().map_or(Ok(()), |cursor| cursor.check_revision(view))
     }

@@ -3,15 +3,15 @@
 //! A plan only narrows the search; every record found, or its entry, is checked against the whole filter. So an index may be less
 //! exact than the filter (its strings are truncated, and its bounds inclusive), and a bad choice costs time but never a wrong result.
 //!
-//! An index is used by a prefix of its fields: those that must equal a value or one of a list, and after them one field with a lower and
-//! an upper bound. If a record may have several entries in the index, only one of the two bounds is used, since the entry that
-//! satisfies the other may be a different one.
+//! A plan uses a prefix of an index's fields: the fields with an equality or `in` condition, followed by at most one
+//! field with a range condition. In a multikey index only one bound of the range is used, since a different entry of
+//! the record may satisfy the other.
 //!
 //! The first of these that applies is chosen:
 //! 1. an index that narrows the search and has the requested order: reading stops as soon as the page is full;
 //! 2. single keys, if the filter names them;
-//! 3. the index that narrows the search most, unless its ranges hold more than [`limits::INDEX_PICKED`] entries, or the filter
-//!    narrows the keys and the index has only bounds to offer;
+//! 3. the index that narrows the search most, unless its ranges hold more than [`limits::INDEX_PICKED`] entries, or the
+//!    filter narrows the keys and the index's first field is not fixed to a single value;
 //! 4. an index that has the requested order, if there are sort fields and the filter does not narrow the keys;
 //! 5. the range of keys.
 
@@ -41,7 +41,7 @@ use crate::{
 };
 
 /// How many index entries are read at once.
-pub(crate) const ENTRIES: usize = 256;
+pub(crate) const ENTRY_BATCH: usize = 256;
 
 /// A range of positions in an index, or of keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,12 +117,12 @@ pub(crate) struct IndexPath<'a> {
     /// When reading backwards: the entry of records that lack the last field, if the ranges include it. These records come last
     /// in both directions.
     pub(super) missing_entry: Option<Vec<u8>>,
-    /// The entry that all records in its ranges have, if it is the same for all.
+    /// The entry that all records in its ranges share, if every field is fixed to a single value.
     common_entry: Option<Vec<u8>>,
 }
 
-/// Chooses a plan. `tests`: conditions that hold for all matching records. `sort`: the requested order; `None` if no index can
-/// have it. Also returns how many index entries were read for the choice.
+/// Chooses a plan. `tests` are conditions that hold for all matching records. `sort` is the requested order, or `None`
+/// if no index can provide it. Also returns how many index entries were read while planning.
 pub(crate) fn plan<'a>(
     view: &View,
     indexes: &'a [SearchIndex],
@@ -136,7 +136,7 @@ pub(crate) fn plan<'a>(
             && !index.multikey
             // A transaction records its range reads from the beginning of the range, which does not fit reading backwards.
             && !(path.backward && view.is_uncommitted())
-            // A mark says that some entry is truncated or otherwise out of order.
+            // A mark means that some entry is truncated or otherwise out of order.
             && index.is_unmarked(view)?;
         paths.push(path);
     }
@@ -261,7 +261,7 @@ impl<'a> IndexPath<'a> {
         }
     }
 
-    /// The path as an explanation for the caller. `ordered`: whether it gives the order of the result.
+    /// The path as an explanation for the caller. `ordered` says whether it provides the order of the result.
     pub(super) fn access(&self, ordered: bool) -> Access {
         Access::Index {
             name: self.index.name.clone(),
@@ -282,9 +282,9 @@ impl<'a> IndexPath<'a> {
         for Span { start, end } in &self.spans {
             let mut start = start.clone();
             loop {
-                let page = view.entries(self.index.scope, &start, end.as_deref(), ENTRIES)?;
+                let page = view.entries(self.index.scope, &start, end.as_deref(), ENTRY_BATCH)?;
                 *examined += page.len() as u64;
-                let is_last_batch = page.len() < ENTRIES;
+                let is_last_batch = page.len() < ENTRY_BATCH;
                 if let Some(last) = page.last() {
                     start = successor(&last.position);
                 }

@@ -23,9 +23,9 @@ impl<S: Searchable> Executor<'_, S> {
     /// Fills the page with the matching records in their order. `after`: the last record of the previous page.
     pub(super) fn fill_by_sorting(&mut self, plan: &Plan<'_>, after: Option<LastRecord>) -> Result<()> {
         self.explanation.sorted = true;
-        // One more than the page shows tells whether there is a next page.
+        // One extra record shows whether there is a next page.
         let needed = self.paging.limit.saturating_add(self.paging.offset).saturating_add(1);
-        let after = after.map(|last| SortEntry { sort_key: last.sort_key, key: last.name });
+        let after = after.map(|last| SortEntry { sort_key: last.sort_key, key: last.user_key });
         let cache = after.as_ref().and_then(|_| self.view.cache(self.source.records()));
         let (Some(after), Some(cache), Some(query)) = (&after, cache, self.source.cache_name()) else {
             let sorted = self.sort(plan, after.as_ref(), TopK::new(needed))?;
@@ -120,7 +120,7 @@ impl TopK {
         self.heap.push(entry);
         while self.heap.len() > self.capacity || (self.heap.len() > self.needed && self.bytes > self.max_bytes) {
             self.bytes -= self.heap.pop().as_ref().map_or(0, SortEntry::memory_bytes);
-            // A later entry must not take the place of one that sorts before it.
+            // Shrink the capacity, so that a later entry cannot take the slot of a dropped one that sorts before it.
             self.capacity = self.heap.len();
         }
         if self.bytes > limits::SORT_BYTES { Err(sort_limit_exceeded()) } else { Ok(()) }

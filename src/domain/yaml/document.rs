@@ -30,8 +30,8 @@ enum Content {
     Object(Vec<(String, Node)>),
 }
 
-/// Parses a text. Errors: why it is not valid YAML, with the position; also if YAML would silently read something else than
-/// was meant, because of an [odd space](super::spaces) or of `NaN` or a comment in JSON.
+/// Parses a text. Errors: why it is not valid YAML, with the position; also if YAML would silently misread it, because
+/// of an [odd space](super::spaces), or because it is JSON with `NaN` or a comment in it.
 pub fn document(text: &str) -> Result<Node, String> {
     if let Some(reason) = json::almost_json(text) {
         return Err(reason);

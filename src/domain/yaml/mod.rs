@@ -1,11 +1,12 @@
 //! Reads and writes YAML: contracts, manifests, migrations, and input of the command line. JSON is a subset of it.
 //!
-//! It is read as version 1.2, in which `y`, `no` and `on` are texts and `1_000` is not a number. By default the library follows
-//! version 1.1, in which a contract could not say `unit: y`, nor a schema abbreviate Norway. `007` is read as a text, too,
-//! because a number would lose the zeros. This module exists so that no caller can forget these options.
+//! Input is read as YAML 1.2, in which `y`, `no` and `on` are strings and `1_000` is not a number. By default the
+//! library follows YAML 1.1, in which a contract could not say `unit: y`, nor a schema use the country code `no`. `007`
+//! is read as a string too, because a number would lose the zeros. This module exists so that no caller can forget
+//! these options.
 //!
-//! [`document()`] keeps all digits of numbers, and the line of each node for error messages. [`json`] uses it for content of
-//! documents and schemas, because numbers in a value have only 64 bits.
+//! [`document()`] keeps all digits of numbers, and the line of each node for error messages. [`json`] builds on it, and
+//! is used for documents and schemas, because numbers in a parsed value have only 64 bits.
 
 mod document;
 mod spaces;

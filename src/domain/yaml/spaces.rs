@@ -1,14 +1,15 @@
 //! Refuses a no-break space, or another unusual ("odd") Unicode space, where YAML needs a plain space.
 //!
-//! To YAML such a space is a letter. So a line that is indented with it becomes a member of another object, and
-//! `name:<U+00A0>lab` is one word. But within a description it is data, and must stay. Therefore a text is refused only if it would
-//! have another structure with plain spaces.
+//! YAML treats such a space as an ordinary character. So a line that is indented with it becomes a member of another
+//! object, and `name:<U+00A0>lab` is one word. But within a description it is data, and must stay. Therefore a text is
+//! refused only if its structure would be different with plain spaces.
 
 use meshstore_api::model::lookalike::{described, is_odd_space, with_plain_spaces};
 
 use super::document::{Node, parse};
 
-/// Checks a text; `document` is what it was parsed to, if it is valid YAML. Errors: the space, with its position.
+/// Checks a text for odd spaces that change its structure. `document` is the parsed text, or `None` if it is not valid
+/// YAML. Errors: a description of the space, with its position.
 pub(super) fn check(text: &str, document: Option<&Node>) -> Result<(), String> {
     if !text.contains(is_odd_space) {
         return Ok(());

@@ -3,8 +3,8 @@
 //! A grant is a record, which the core itself deletes when it expires. A write is guarded by the grant that allows it, so
 //! none is applied after the grant was revoked or has expired.
 //!
-//! The cluster's own rules ([`policy`]) apply as well. A caller that they authorise is marked as such
-//! ([`by_rule`](Actor::by_rule)), and needs neither ownership nor a grant.
+//! The cluster's RBAC rules ([`policy`]) apply as well. A caller that these rules authorise is marked with
+//! [`by_rule`](Actor::by_rule), and needs neither ownership nor a grant.
 
 pub mod requests;
 pub(super) mod row_level;
@@ -41,7 +41,7 @@ use crate::{
 const SCOPE: ScopeId = ScopeId::new(keyspace::GRANTS, NO_SCOPE);
 /// Maximum number of grants of a collection: they are deleted with it, in one transaction.
 const MAX_GRANTS: usize = 1_000;
-/// Longest reason of a grant, in bytes.
+/// Maximum length of a grant's reason, in bytes.
 pub(super) const MAX_REASON_BYTES: usize = 1_024;
 
 /// Frozen (kind `Grant`, version 1).
@@ -94,8 +94,8 @@ pub struct Actor {
 }
 
 impl Actor {
-    /// The actor of a call: the service that the call names, or else the caller itself. Errors: `InvalidArgument` for an
-    /// invalid name; `PermissionDenied` for a service that names another.
+    /// Creates the actor of a request: the `requested` service, or the caller itself if that is empty. Errors:
+    /// `InvalidArgument` for an invalid name; `PermissionDenied` if a service tries to act as another service.
     pub fn new(principal: &Principal, requested: &str) -> Result<Self> {
         let text = principal.to_string();
         let service = match (principal, requested) {
@@ -136,14 +136,14 @@ impl Actor {
         Self { by_rule: true, ..self }
     }
 
-    /// Adds the roles that the caller has by its groups.
+    /// Sets the roles that the caller has through its groups.
     #[must_use]
     pub fn with_roles(self, roles: Roles) -> Self {
         Self { roles, ..self }
     }
 
-    /// Gives the call the time, in milliseconds since 1970, and the secret random number from which the defaults `now` and `random`
-    /// are made.
+    /// Sets the request's time, in milliseconds since 1970, and its secret random number. The schema defaults `now` and
+    /// `random` are generated from them.
     #[must_use]
     pub fn stamped(self, wall_ms: u64, random: u128) -> Self {
         Self { stamp: Some(Stamp { wall_ms, random }), ..self }
@@ -189,8 +189,8 @@ impl Actor {
         self.service.as_deref().unwrap_or(&self.principal)
     }
 
-    /// What allows the actor to use a collection (by its full name), in the words of the audit trail. The result is only
-    /// meaningful if the actor may use it.
+    /// Why the actor may use a collection (given by its full name), as recorded in the audit trail: `operator`, `owner`
+    /// or `grant`. This does not check that the actor has access.
     pub fn allowed_by(&self, collection: &str) -> &'static str {
         match &self.service {
             None => "operator",
@@ -222,7 +222,7 @@ impl Actor {
     }
 }
 
-/// Checks the name of a service that is to get or lose a grant. Unlike that of an owner, it may have `.` and `@`.
+/// Validates the name of a service that is to get or lose a grant. Unlike an owner's name, it may contain `.` and `@`.
 fn check_grantee(service: &str) -> Result<&str> {
     match format!("service/{service}").parse::<Principal>() {
         Ok(_) => Ok(service),
@@ -338,7 +338,8 @@ pub(super) fn administers(view: &View, actor: &Actor, name: &str) -> Result<bool
     has_indirect_permission(view, actor, name, Permission::Admin)
 }
 
-/// Whether a principal may read a collection (by its full name), so that an error may name it.
+/// Whether a principal may read a collection (by its full name). Decides whether an error message may name the
+/// collection.
 pub(crate) fn may_read(view: &View, principal: &str, name: &str) -> Result<bool> {
     let Ok(principal) = principal.parse() else { return Ok(false) };
     let Ok(actor) = Actor::new(&principal, "") else { return Ok(false) };
@@ -363,7 +364,8 @@ pub(super) fn has_permission(view: &View, actor: &Actor, collection: &str, permi
     Ok(permissions.iter().any(|effective| effective.rule.covers(&required)))
 }
 
-/// The permission that a service was granted on a collection, and the guard by which a write is refused if that has changed.
+/// The permission that a service was granted on a collection, and a guard that fails a write if the grant has changed
+/// since.
 pub(super) fn granted_permission(
     view: &View,
     collection: &str,
@@ -383,8 +385,8 @@ pub fn owner_permission(service: &str) -> EffectiveRule {
     EffectiveRule { rule: Rule { permission: Permission::Admin, resource }, through: "owner".into(), to }
 }
 
-/// The permissions that a service has on collections besides the cluster's rules: those on its own, and what it was granted
-/// on the one that `resource` names.
+/// A service's permissions on collections, apart from the cluster's rules: `admin` on its own collections, and its
+/// grant on the collection that `resource` names.
 pub fn service_permissions(view: &View, service: &str, resource: &Resource) -> Result<Vec<EffectiveRule>> {
     let own = owner_permission(service);
     let to = own.to.clone();
@@ -397,8 +399,8 @@ pub fn service_permissions(view: &View, service: &str, resource: &Resource) -> R
     Ok(permissions)
 }
 
-/// Grants a service a permission on a collection, in place of what it had. Errors: `InvalidArgument`; `NotFound` for the
-/// collection; `PermissionDenied`.
+/// Grants a service a permission on a collection, replacing any existing grant. Errors: `InvalidArgument`; `NotFound`
+/// for the collection; `PermissionDenied`.
 pub fn grant(view: &View, actor: &Actor, grant: &Grant) -> Result<Write> {
     let Grant { collection, service, permission, reason, ttl_ms, .. } = grant;
     check_grantee(service)?;
@@ -433,12 +435,12 @@ pub fn grant(view: &View, actor: &Actor, grant: &Grant) -> Result<Write> {
         ..Put::value(codec::encode(Kind::Grant, &stored))
     };
     let put = Operation::Put { key: grant_key(target.name(), service), put };
-    // The grant settles the service's request for access, if there is one.
+    // The grant resolves the service's access request, if there is one.
     Ok(Write::guarded(guards, vec![put, requests::delete(target.name(), service)]))
 }
 
-/// Copies the grants of a collection that is renamed; they expire when they would have. The originals are deleted with the old
-/// name.
+/// Copies the grants of a collection that is being renamed, keeping their expiry times. The originals are deleted along
+/// with the old name.
 pub(super) fn copy_grants(view: &View, actor: &Actor, old_name: &str, renamed: &Collection) -> Result<Write> {
     let start = key_prefix(old_name);
     let mut operations = Vec::new();
@@ -460,7 +462,7 @@ pub(super) fn copy_grants(view: &View, actor: &Actor, old_name: &str, renamed: &
     Ok(Write::guarded(vec![Compare::unchanged_since(SCOPE, view.revision())], operations))
 }
 
-/// Revokes what was granted to a service. Errors: `InvalidArgument`; `NotFound` for the collection or the grant;
+/// Revokes a service's grant. Errors: `InvalidArgument`; `NotFound` for the collection or the grant;
 /// `PermissionDenied`.
 pub fn revoke_grant(view: &View, actor: &Actor, name: &str, service: &str) -> Result<Write> {
     check_grantee(service)?;
@@ -477,7 +479,7 @@ pub fn revoke_grant(view: &View, actor: &Actor, name: &str, service: &str) -> Re
     }
 }
 
-/// A page of the grants on a collection, in the order of the services.
+/// A request for a page of the grants on a collection, ordered by service.
 #[derive(Debug)]
 pub struct Grants {
     actor: Actor,
@@ -495,12 +497,12 @@ pub fn grants(actor: &Actor, collection: &str, page: &PageRequest) -> Result<Gra
 }
 
 impl Grants {
-    /// The revision at which the page must be read: that of the pages before it.
+    /// The revision at which the page must be read, which is that of the previous pages; `None` for the first page.
     pub fn revision(&self) -> Option<u64> {
         self.pager.revision()
     }
 
-    /// The page. Errors: `NotFound` for the collection; `PermissionDenied` without the right to read it.
+    /// Reads the page. Errors: `NotFound` for the collection; `PermissionDenied` without read permission on it.
     pub fn read(&self, view: &View) -> Result<Page<Grant>> {
         open_for(view, &self.actor, &self.collection, Permission::Read)?;
         self.pager.read(view, records(view, SCOPE), |_, (key, record)| {

@@ -38,7 +38,7 @@ const SCOPE: ScopeId = ScopeId::new(keyspace::ACCESS_REQUESTS, NO_SCOPE);
 struct StoredRequest {
     permission: access::StoredPermission,
     reason: String,
-    /// Who denied it; empty: it is pending.
+    /// Who denied the request; empty while it is pending.
     denied_by: String,
 }
 
@@ -167,7 +167,8 @@ pub(in crate::documents) fn delete_all(collection: &str) -> Operation {
     Operation::DeleteRange { start: SCOPE.key(&start), end }
 }
 
-/// A page of requests, in the order of the collections: those for the collections of one service, or all.
+/// A request for a page of access requests, ordered by collection: either for one service's collections, or for all
+/// collections.
 #[derive(Debug)]
 pub struct Requests {
     denied: bool,
@@ -196,7 +197,7 @@ pub fn requests(actor: &Actor, owner: &str, denied: bool, page: &PageRequest) ->
 }
 
 impl Requests {
-    /// The revision at which the page must be read: that of the pages before it.
+    /// The revision at which the page must be read, which is that of the previous pages; `None` for the first page.
     pub fn revision(&self) -> Option<u64> {
         self.pager.revision()
     }

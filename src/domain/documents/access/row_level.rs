@@ -1,17 +1,18 @@
 //! Row-level security (RLS): in a collection whose schema has an owner field, callers who do not administer it see and write
 //! only their own documents.
 //!
-//! This is enforced by a row filter, which is added to every query of the caller. Whatever else could reveal other documents
-//! is removed where it arises: a text search ranks visible documents only, the core's refusals are reported without ids
-//! ([`Meaning`](crate::Meaning)), and each document that would be deleted along with another is checked
+//! This is enforced by a row filter, which is added to each of the caller's queries. Other ways of leaking documents
+//! are closed where they arise: a text search ranks visible documents only, the core's refusals are reported without
+//! ids ([`Meaning`](crate::Meaning)), and each document that a delete would cascade to is checked
 //! ([`write`](crate::documents::write)).
 //!
-//! An owner has a kind *and* a name: the service `bob` is not the person `bob`. The store writes a service by its name alone
-//! (`bob`), and all others with their kind (`person/bob`), also where it fills in the owner field. A document may also say
-//! `service/bob`. One that says just `bob` belongs to the person if that person inserted it, since many programs write it so,
-//! or if the name has `.` or `@`; otherwise it belongs to the service. So a service with such a name is always written with its kind.
+//! An owner has a kind *and* a name: the service `bob` is not the person `bob`. The store writes a service as its bare
+//! name (`bob`), and every other principal with its kind (`person/bob`), including when it fills in the owner field. A
+//! document may also say `service/bob`. A bare name means the person if that person inserted the document (many
+//! applications write owners this way), or if the name contains `.` or `@`; otherwise it means the service. A service
+//! whose name contains `.` or `@` is therefore always written with its kind.
 //!
-//! A read of the past is filtered by the current owner field, just as it is authorised by the current grants.
+//! A historical read is filtered by the current owner field, just as it is authorised by the current grants.
 
 use std::borrow::Cow;
 
@@ -46,7 +47,7 @@ pub(in crate::documents) struct RowFilter {
     matcher: Matcher,
 }
 
-/// The row filter of the actor; `None` if it sees all rows. Errors: `PermissionDenied` if the view shows the past, and the
+/// The actor's row filter; `None` if it sees all rows. Errors: `PermissionDenied` if the view is historical and the
 /// current owner field cannot be applied to it.
 pub(in crate::documents) fn row_filter(
     view: &View,
@@ -57,7 +58,7 @@ pub(in crate::documents) fn row_filter(
     let current =
         if present.revision() == view.revision() { None } else { Collection::find(present, collection.name())? };
     let current = current.as_ref().unwrap_or(collection);
-    // After a migration or a swap, a field's name may stand for a different field than it did then.
+    // After a migration or a swap, a field name may refer to a different field than it did at the view's revision.
     let is_comparable = current.documents() == collection.documents() && current.shape() == collection.shape();
     let field = if is_comparable { owner_field(current) } else { owner_field(current).or(owner_field(collection)) };
     let Some(field) = field else { return Ok(None) };
@@ -110,7 +111,7 @@ pub(in crate::documents) struct RestrictedFilter<'m> {
     pub(in crate::documents) row_filter: Option<Matcher>,
 }
 
-/// A filter, limited to the rows that the actor sees.
+/// Restricts a filter to the rows that the actor sees.
 pub(in crate::documents) fn restrict_for<'m>(
     view: &View,
     actor: &Actor,
@@ -120,7 +121,7 @@ pub(in crate::documents) fn restrict_for<'m>(
     Ok(restrict(row_filter(view, actor, collection)?.as_ref(), matcher))
 }
 
-/// A filter, limited by a row filter; `None`: all rows are visible.
+/// Restricts `matcher` by a row filter, if there is one.
 pub(in crate::documents) fn restrict<'m>(filter: Option<&RowFilter>, matcher: &'m Matcher) -> RestrictedFilter<'m> {
     match filter {
         None => RestrictedFilter { matcher: Cow::Borrowed(matcher), row_filter: None },
@@ -131,7 +132,7 @@ pub(in crate::documents) fn restrict<'m>(filter: Option<&RowFilter>, matcher: &'
     }
 }
 
-/// The filter for the documents of an owner, by the field that names it.
+/// The filter that matches the documents whose owner field, `field`, names `principal`.
 fn owner_filter(field: &str, principal: &Principal) -> Json {
     let full_name = principal.to_string();
     let (short_name, inserted_by) = match principal {
@@ -146,11 +147,11 @@ fn owner_filter(field: &str, principal: &Principal) -> Json {
     if matches!(principal, Principal::Person(_)) && !is_service_name(short_name) {
         return json!({ field: either_name });
     }
-    // The condition on the field also stands alone, so that an index on the field can be used.
+    // The condition on the field is repeated outside the `$or`, so that an index on the field can be used.
     json!({ field: either_name, "$or": [{ field: full_name }, { OWNER: inserted_by }] })
 }
 
-/// Whether a name stands for a service if it is written without its kind.
+/// Whether a bare name (one without a kind) can denote a service.
 fn is_service_name(name: &str) -> bool {
     collection::check_name_part("service", name).is_ok()
 }
@@ -164,7 +165,7 @@ impl RowFilter {
         Ok(Self { field: field.into(), name, matcher: Matcher::parse(&owner_filter(field, principal).to_string())? })
     }
 
-    /// The row filter.
+    /// The matcher for the documents that the caller owns.
     pub(in crate::documents) fn matcher(&self) -> &Matcher {
         &self.matcher
     }
@@ -174,7 +175,7 @@ impl RowFilter {
         self.matcher.matches(document)
     }
 
-    /// A new document, whose owner field is filled in with the caller if it is missing.
+    /// Sets the owner field of a new document to the caller if it is missing, and returns the resulting text.
     pub(in crate::documents) fn fill_owner(&self, text: &str) -> Result<String> {
         let Path::Member(path) = path::parse("schema.ownerField", &self.field)? else { return Ok(text.into()) };
         let mut tree = Tree::text(text);

@@ -62,7 +62,7 @@ impl Function {
     }
 }
 
-/// The state of a function. An empty text means that there is no value yet.
+/// The running state of a function. An empty string means that there is no value yet.
 pub(super) enum Accumulator {
     Sum(Sum),
     Average(Sum),
@@ -82,7 +82,8 @@ pub(super) struct Set {
 }
 
 impl Accumulator {
-    /// Adds a value; `None`: it is missing. `buffer` saves an allocation for its key. Errors: `Refused` if the result gets too large.
+    /// Adds a value, which is `None` for a missing field. `buffer` is scratch space for the value's key, to save an
+    /// allocation. Errors: `Refused` if the result gets too large.
     pub(super) fn add(&mut self, value: Option<&str>, types: &Types, buffer: &mut Vec<u8>) -> Result<()> {
         buffer.clear();
         match (self, value) {

@@ -30,7 +30,7 @@ impl<'v> Budget<'v> {
         (0..bytes / BYTES_PER_CHECK).try_for_each(|_| self.view.check())
     }
 
-    /// Counts memory until it is released. Errors: `Refused` beyond the limit.
+    /// Charges memory to the budget until it is released. Errors: `Refused` beyond the limit.
     pub(super) fn hold(&self, bytes: usize) -> Result<()> {
         self.held_bytes.update(|held| held + bytes);
         if self.held_bytes.get() > limits::AGGREGATION_BYTES {
@@ -43,7 +43,7 @@ impl<'v> Budget<'v> {
         Ok(())
     }
 
-    /// Counts memory while `work` runs.
+    /// Charges memory to the budget while `work` runs.
     pub(super) fn holding<T>(&self, bytes: usize, work: impl FnOnce() -> Result<T>) -> Result<T> {
         self.hold(bytes)?;
         let result = work();

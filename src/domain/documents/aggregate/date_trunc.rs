@@ -1,7 +1,8 @@
-//! `$dateTrunc`: the beginning of the period in which a point in time lies.
+//! `$dateTrunc`: truncates a timestamp to the start of its period.
 //!
-//! As in MongoDB, periods are counted from the beginning of the year 2000 in the time zone. Up to hours they have a fixed length;
-//! days and longer ones follow the calendar. The zones are compiled in, so that nodes need no files for them and agree.
+//! As in MongoDB, periods are counted from the beginning of the year 2000 in the given time zone. Units up to an hour
+//! have a fixed length; days and longer units follow the calendar. The time zone database is compiled in, so nodes need
+//! no zone files and all give the same results.
 
 use meshstore_api::{Error, Result};
 use time::{Date, Month, OffsetDateTime};
@@ -71,7 +72,8 @@ impl DateTrunc {
         Ok((Self { location, period, zone }, date))
     }
 
-    /// Takes and returns JSON. Errors: `InvalidArgument` if the value is neither a datetime nor a date.
+    /// Truncates a value; the input and the result are JSON. Errors: `InvalidArgument` if the value is neither a
+    /// datetime nor a date.
     pub(super) fn apply(&self, value: &str) -> Result<String> {
         let invalid = |rule| Error::invalid(&self.location, value, rule);
         let ms = self.unix_ms(value).ok_or_else(|| {
@@ -81,7 +83,7 @@ impl DateTrunc {
         Ok(["\"", &start.ok_or_else(|| invalid("is in a period that begins before the year 0"))?, "\""].concat())
     }
 
-    /// A date without a time is a day of the time zone.
+    /// Parses a datetime or a date into Unix milliseconds. A date without a time means midnight in the time zone.
     fn unix_ms(&self, value: &str) -> Option<i64> {
         let Value::Text(text) = Value::read(value)? else { return None };
         let text = std::str::from_utf8(&text).ok()?;
@@ -131,7 +133,7 @@ fn day_of(date: Date) -> i64 {
     (date - OffsetDateTime::UNIX_EPOCH.date()).whole_days()
 }
 
-/// The first day of this name in the year 2000, in days since 1970.
+/// The first occurrence of the named weekday in the year 2000, in days since 1970.
 fn first_weekday(location: &str, name: &str) -> Result<i64> {
     let lower = name.to_ascii_lowercase();
     let found = (ORIGIN_DAY..).zip(WEEKDAYS).find(|(_, weekday)| *weekday == lower || weekday.get(..3) == Some(&lower));

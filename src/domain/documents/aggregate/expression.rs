@@ -65,7 +65,7 @@ impl Expression {
         }
     }
 
-    /// A field, named without its first `$`.
+    /// Parses a field reference. `name` excludes the leading `$`.
     pub(super) fn field(location: &str, name: &str, input: &Input) -> Result<Self> {
         let (first, rest) = name.split_once('.').map_or((name, None), |(first, rest)| (first, Some(rest)));
         let path = match (first, rest) {
@@ -120,7 +120,8 @@ impl Expression {
             }
             (_, None | Some(Function::Push | Function::AddToSet)) => Err(unsupported(location, name, OPERATORS)),
             (_, Some(function)) => {
-                // A list holds the arguments. A single argument is itself the list to go through.
+                // An array operand is the argument list. If there is only one argument, the function is applied to that
+                // argument's elements.
                 let arguments: Vec<&str> = JsonScanner(operand).elements().collect();
                 let list = match arguments.as_slice() {
                     [one] => one,
@@ -141,7 +142,8 @@ impl Expression {
         self.node.evaluate(row, budget)
     }
 
-    /// The `_id` of a document's group. A missing value becomes null, as in MongoDB also if it is the only member of an object.
+    /// The `_id` of a document's group. As in MongoDB, a missing value becomes null, even if it is the only member of
+    /// an object.
     pub(super) fn group_id<'a>(&'a self, row: &'a Row<'_>, budget: &Budget<'_>) -> Result<Cow<'a, str>> {
         if let Node::Object(members) = &self.node
             && let [(name, node)] = members.as_slice()

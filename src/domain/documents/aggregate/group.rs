@@ -23,7 +23,7 @@ const GROUP_OVERHEAD: usize = 4 * OVERHEAD;
 pub(super) struct Grouping {
     id: Expression,
     outputs: Vec<Output>,
-    /// The position of each group, by the key of its id.
+    /// Maps the key of a group's id to its position in `groups`.
     positions: HashMap<Box<[u8]>, usize>,
     groups: Vec<Group>,
     key_buffer: Vec<u8>,
@@ -42,7 +42,7 @@ struct Group {
 }
 
 impl Grouping {
-    /// Also returns the types of its results. Errors: `InvalidArgument` naming `location`.
+    /// Parses the stage, and also returns the types of its results. Errors: `InvalidArgument` naming `location`.
     pub(super) fn parse(location: &str, text: &str, input: &Input) -> Result<(Self, Types)> {
         let mut id = None;
         let mut outputs = Vec::new();

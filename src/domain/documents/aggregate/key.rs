@@ -1,5 +1,5 @@
-//! Values as bytes that have MongoDB's [order](crate::documents::json::compare), and are equal exactly if the values are. They are
-//! the keys of groups, sets and sorts.
+//! Encodes values as byte strings that sort in MongoDB's [order](crate::documents::json::compare), and are equal
+//! exactly if the values are. These are the keys of groups, sets and sorts.
 
 use meshstore_api::model::{key::escape, schema::FieldType};
 

@@ -1,13 +1,15 @@
 //! Aggregation: MongoDB's pipelines, run on one view.
 //!
-//! The leading `$match` stages are a find: they get its planner, its permissions and its row filter. Each document that is
-//! found is pushed through the other [stages](stage). Only `$group` and `$sort` keep anything, within a [budget].
+//! The leading `$match` stages run as a find, with the same planner, permission checks and row filter. Each matching
+//! document is pushed through the remaining [stages](stage). Only `$group` and `$sort` buffer data, within a memory
+//! [budget].
 //!
 //! * Documents and values stay JSON texts ([`row`]), so numbers keep their digits, and only what a stage names is parsed.
 //! * The types that the schema declares follow the fields through the stages ([`types`]). So datetimes are compared by time in
 //!   every stage, and clients learn the types of the results.
-//! * The order of the results does not depend on indexes or on the node: documents come in the order of their ids, sorts are stable,
-//!   and groups come in the order of their first documents. That is why a further page can run the pipeline again and skip.
+//! * The order of the results does not depend on indexes or on the node: documents come in id order, sorts are stable,
+//!   and groups come in the order of their first documents. So a later page can rerun the pipeline and skip the results
+//!   already returned.
 
 mod accumulator;
 mod budget;
@@ -53,7 +55,7 @@ pub struct Aggregation {
     collection: String,
     pipeline: String,
     fingerprint: u64,
-    /// Its position is the number of results on earlier pages.
+    /// The cursor of the previous page. Its position is the number of results already returned.
     after: Option<Cursor>,
 }
 
@@ -66,7 +68,7 @@ impl Aggregation {
         Ok(Self { actor: actor.clone(), collection, pipeline, fingerprint, after })
     }
 
-    /// The revision at which the page must be read: that of the pages before it.
+    /// The revision at which the page must be read, which is that of the previous pages; `None` for the first page.
     pub fn revision(&self) -> Option<u64> {
         self.after.as_ref().map(|cursor| cursor.revision)
     }

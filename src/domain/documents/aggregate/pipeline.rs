@@ -1,4 +1,4 @@
-//! Parses a pipeline, and divides it into what a find can do and the other stages.
+//! Parses a pipeline, and splits it into the part that can run as a find and the remaining stages.
 
 use std::ops::RangeInclusive;
 
@@ -41,18 +41,18 @@ pub(super) struct Pipeline {
     /// Its leading `$match` stages.
     pub(super) filter: Matcher,
     /// Set if the other stages need only the first documents in a sort order, which an index may provide.
-    pub(super) top: Option<Top>,
+    pub(super) top: Option<TopK>,
     pub(super) stages: Vec<Box<dyn Stage>>,
     /// The types of its results.
     pub(super) types: Types,
 }
 
-pub(super) struct Top {
+pub(super) struct TopK {
     pub(super) order: Order,
     pub(super) count: u64,
 }
 
-/// A stage as it was written.
+/// A stage that has not been parsed yet.
 struct StageText<'t> {
     location: String,
     name: String,
@@ -62,12 +62,12 @@ struct StageText<'t> {
 impl Pipeline {
     /// Errors: `InvalidArgument` naming the stage.
     pub(super) fn parse(text: &str, collection: &Collection) -> Result<Self> {
-        let written = split(text)?;
+        let stage_texts = split(text)?;
         let mut input = Input { is_stored: true, types: Types::new(collection.typed_fields().to_vec()) };
         let mut filter = Matcher::parse("")?;
         let mut top = None;
         let mut stages: Vec<Box<dyn Stage>> = Vec::new();
-        for (position, StageText { location, name, operand }) in written.iter().enumerate() {
+        for (position, StageText { location, name, operand }) in stage_texts.iter().enumerate() {
             match name.as_str() {
                 "$match" => {
                     let stage = Match::parse(operand, &input).map_err(|error| relocated(error, location))?;
@@ -85,15 +85,15 @@ impl Pipeline {
                     }
                 }
                 "$sort" => {
-                    let count = max_consumed(written.iter().skip(position + 1));
+                    let count = max_consumed(stage_texts.iter().skip(position + 1));
                     let stage = Sort::parse(location, operand, &input, count)?;
                     if stages.is_empty() {
                         let order = Order::parse(&stage.fields())?;
-                        // The documents come in the order of their ids anyway.
+                        // The scan already yields documents in id order.
                         if order.is_empty() {
                             continue;
                         }
-                        top = Some(Top { order, count });
+                        top = Some(TopK { order, count });
                     }
                     stages.push(Box::new(stage));
                 }
@@ -150,7 +150,7 @@ fn split(text: &str) -> Result<Vec<StageText<'_>>> {
     Ok(stages)
 }
 
-/// How many documents these stages consume at most.
+/// The maximum number of documents that these stages consume.
 fn max_consumed<'s>(stages: impl Iterator<Item = &'s StageText<'s>>) -> u64 {
     let mut count = 0u64;
     for StageText { name, operand, .. } in stages {
@@ -173,7 +173,7 @@ fn parse_count(location: &str, text: &str) -> Result<Count> {
     Ok(Count { name, count: 0 })
 }
 
-/// Makes the error of a filter name its stage.
+/// Rewrites a filter's error so that it names the stage instead.
 fn relocated(error: Error, location: &str) -> Error {
     match error {
         Error::InvalidArgument { field, value, rule } => {
@@ -204,7 +204,7 @@ pub(super) fn string(location: &str, text: &str) -> Result<String> {
     serde_json::from_str(text).map_err(|_| Error::invalid(location, text, "must be a string"))
 }
 
-/// A whole number, also in Extended JSON.
+/// Parses an integer, written as plain or Extended JSON.
 pub(super) fn number(text: &str) -> Option<i64> {
     Decimal::parse(&extended::to_plain_json("", text).ok()?).filter(Decimal::is_whole)?.truncated()
 }
@@ -216,7 +216,7 @@ pub(super) fn whole_number(location: &str, text: &str, bounds: RangeInclusive<u6
     check::check_range(location, number, bounds).map(|()| number)
 }
 
-/// Checks the name of a member that a stage makes.
+/// Validates the name of a stage's output field.
 pub(super) fn check_member_name(location: &str, name: &str) -> Result<()> {
     if name.is_empty() || name.starts_with('$') || name.contains('.') {
         return Err(Error::invalid(location, name, "must be a name without dots that does not begin with $"));

@@ -1,4 +1,4 @@
-//! `$project`: keeps and computes fields, or leaves fields out.
+//! `$project`: includes and computes fields, or excludes fields.
 
 use std::borrow::Cow;
 
@@ -28,11 +28,11 @@ const MAX_DEPTH: usize = 32;
 
 pub(super) struct Project {
     fields: Fields,
-    /// Whether the fields that are not named stay.
+    /// Whether this is an exclusion projection, which keeps the fields that it does not name.
     is_exclusion: bool,
 }
 
-/// What happens to the members of an object, in the order in which they were named.
+/// The rules for an object's members, in the order in which the projection names them.
 #[derive(Default)]
 struct Fields(Vec<(String, Rule)>);
 
@@ -65,7 +65,7 @@ impl Project {
         Ok((Self { fields, is_exclusion }, types))
     }
 
-    /// Kept members stay in their order, and computed ones follow.
+    /// Projects an object. Included members keep their order, and computed members follow them.
     fn object(&self, fields: &Fields, text: &str, row: &Row<'_>, budget: &Budget<'_>) -> Result<String> {
         let members = JsonScanner(text).members();
         budget.work(text.len() + members.len() * fields.0.len())?;
@@ -94,7 +94,7 @@ impl Project {
         Ok(object.into_object())
     }
 
-    /// Projects a value whose members are named, or each element of a list.
+    /// Applies nested rules to a value, or to each of its elements if it is a list.
     fn nested<'t>(&self, fields: &Fields, text: &'t str, row: &Row<'_>, budget: &Budget<'_>) -> Result<Json<'t>> {
         if text.starts_with('[') {
             let mut list = Writer::default();
@@ -151,7 +151,7 @@ impl Fields {
         Ok(())
     }
 
-    /// `None` if the path overlaps another.
+    /// Adds a rule at `path`. Returns `None` if the path overlaps that of another rule.
     fn insert(&mut self, path: &[Segment], rule: Rule) -> Option<()> {
         let (first, rest) = path.split_first()?;
         match self.0.iter_mut().find(|(name, _)| name == first.name()) {
@@ -173,7 +173,7 @@ impl Fields {
         self.0.iter().any(|(_, rule)| rule.any(|rule| matches!(rule, Rule::Compute(_))))
     }
 
-    /// The types of what is kept and computed of an object with the types `before`.
+    /// The types of the projection's result, given the types `before` of its input.
     fn types(&self, before: &Types) -> Result<Types> {
         let mut types = Types::default();
         for (name, rule) in &self.0 {
@@ -190,7 +190,7 @@ impl Fields {
 }
 
 impl Rule {
-    /// Whether one of the innermost rules meets a condition.
+    /// Whether any leaf rule meets a condition.
     fn any(&self, condition: fn(&Self) -> bool) -> bool {
         match self {
             Self::Nested(fields) => fields.0.iter().any(|(_, rule)| rule.any(condition)),
@@ -199,7 +199,7 @@ impl Rule {
     }
 }
 
-/// Whether a number or a boolean says to keep a field; `None` for other values.
+/// Reads a number or a boolean as an include (true) or exclude (false) flag; `None` for other values.
 fn flag(location: &str, text: &str) -> Result<Option<bool>> {
     Ok(match Value::read(extended::convert_value(location, text)?.as_deref().unwrap_or(text)) {
         Some(Value::Bool(keeps)) => Some(keeps),

@@ -15,18 +15,19 @@ use crate::{
     query::json_scanner::{JsonScanner, Member},
 };
 
-/// A value as JSON text; `None`: it is missing.
+/// A value as JSON text; `None` if it is missing.
 pub(super) type Json<'a> = Option<Cow<'a, str>>;
 
 pub(super) const NULL: Cow<'static, str> = Cow::Borrowed("null");
 
 /// A document in a pipeline.
 pub(super) struct Row<'a> {
-    /// The id is empty if a stage has made the document. Then it has no built-in fields, and `_id` is an ordinary member.
+    /// The id is empty if a stage computed the document. It then has no built-in fields, and `_id` is an ordinary
+    /// member.
     pub(super) document: Document<'a>,
-    /// The text is scanned once, however many members are read.
+    /// Caches the members, so that the text is scanned only once.
     members: OnceCell<Vec<Member<'a>>>,
-    /// The members as `$unwind` has passed them on, which avoids the scan. They do not point into this document's text.
+    /// The members as supplied by `$unwind`, which avoids the scan. They do not point into this document's text.
     known_members: Option<&'a [Member<'a>]>,
 }
 

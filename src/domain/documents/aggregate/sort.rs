@@ -20,11 +20,11 @@ use crate::{
 
 pub(super) struct Sort {
     criteria: Vec<Criterion>,
-    /// How many documents the following stages take at most.
+    /// The maximum number of documents that the following stages consume.
     limit: u64,
     /// The rows by their sort keys. Each key ends with a sequence number, which keeps the sort stable.
     rows: BTreeMap<Vec<u8>, OwnedRow>,
-    arrivals: u64,
+    rows_seen: u64,
 }
 
 struct Criterion {
@@ -33,12 +33,12 @@ struct Criterion {
     types: Types,
 }
 
-/// A copy of a [`Row`].
+/// An owned copy of a [`Row`].
 struct OwnedRow {
     id: Box<str>,
     text: Box<str>,
     owner: Box<str>,
-    /// Without the owner.
+    /// The metadata, except for the owner, which is in `owner`.
     metadata: Metadata<'static>,
 }
 
@@ -58,10 +58,10 @@ impl Sort {
             };
             criteria.push(Criterion { types: input.types_at(&path), path, descending });
         }
-        Ok(Self { criteria, limit, rows: BTreeMap::new(), arrivals: 0 })
+        Ok(Self { criteria, limit, rows: BTreeMap::new(), rows_seen: 0 })
     }
 
-    /// Its fields, as a find names them.
+    /// The sort fields, in the form that a find takes.
     pub(super) fn fields(&self) -> Vec<SortField> {
         let field =
             |criterion: &Criterion| SortField { field: criterion.path.to_string(), descending: criterion.descending };
@@ -115,9 +115,9 @@ impl OwnedRow {
 impl Stage for Sort {
     fn push(&mut self, row: &Row<'_>, next: &mut Next<'_>) -> Result<Flow> {
         let mut key: Vec<u8> = self.criteria.iter().flat_map(|criterion| criterion.key(&row.document)).collect();
-        key.extend(self.arrivals.to_be_bytes());
-        self.arrivals += 1;
-        if self.arrivals > self.limit {
+        key.extend(self.rows_seen.to_be_bytes());
+        self.rows_seen += 1;
+        if self.rows_seen > self.limit {
             let Some(last) = self.rows.last_entry().filter(|last| key < *last.key()) else { return Ok(Flow::Continue) };
             let (key, displaced) = last.remove_entry();
             next.budget.release(displaced.bytes(&key));

@@ -1,4 +1,4 @@
-//! What a stage is, how documents get from one to the next, and the stages that only let documents pass or count them.
+//! The stage trait, the plumbing between stages, and the simple stages: `$match`, `$skip`, `$limit` and `$count`.
 
 use meshstore_api::{Result, model::schema::FieldType};
 
@@ -24,12 +24,12 @@ pub(super) enum Flow {
     Stop,
 }
 
-/// Takes documents, and passes documents on. It receives no more after it has returned `Stop`, and must pass on no more after
-/// the next stage has returned `Stop`.
+/// A pipeline stage, which receives documents and pushes documents to the next stage. It receives no more after it has
+/// returned `Stop`, and must push no more after the next stage has returned `Stop`.
 pub(super) trait Stage {
     fn push(&mut self, row: &Row<'_>, next: &mut Next<'_>) -> Result<Flow>;
 
-    /// Passes on what it has buffered. It is called once, after the last document.
+    /// Flushes buffered documents to the next stage. Called once, after the last document.
     fn finish(&mut self, _next: &mut Next<'_>) -> Result<()> {
         Ok(())
     }
@@ -51,7 +51,8 @@ impl Next<'_> {
         }
     }
 
-    /// Pushes a document that a stage has made. Errors: `InvalidArgument` if it is nested deeper than a stored one may be.
+    /// Pushes a document that a stage has computed. Errors: `InvalidArgument` if it is nested deeper than a stored one
+    /// may be.
     pub(super) fn push_computed(&mut self, text: &str) -> Result<Flow> {
         json::check_depth("pipeline", text)?;
         self.budget.holding(text.len(), || self.push(&Row::computed(text)))

@@ -11,7 +11,7 @@ const SHORT_NUMBER: usize = 19;
 /// The memory that the sum of long numbers uses besides its digits.
 const LONG_SUM_BYTES: usize = 64;
 
-/// A sum. Short numbers without an exponent, which are nearly all, are added without allocating.
+/// A running sum. Nearly all numbers are short and have no exponent; these are added without allocating.
 #[derive(Default)]
 pub(super) struct Sum {
     short: Scaled,
@@ -40,7 +40,7 @@ impl Sum {
         Ok(())
     }
 
-    /// The memory that it has allocated.
+    /// Its heap usage, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.long.as_ref().map_or(0, |long| LONG_SUM_BYTES + long.value.digits())
     }
@@ -52,7 +52,7 @@ impl Sum {
         }
     }
 
-    /// The average; `None` without numbers. `is_decimal`: the field is declared as a decimal.
+    /// The average; `None` if no numbers were added. `is_decimal` is set if the field is declared as a decimal.
     pub(super) fn average(&self, is_decimal: bool) -> Result<Option<String>> {
         if self.count == 0 {
             return Ok(None);

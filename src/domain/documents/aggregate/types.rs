@@ -1,4 +1,4 @@
-//! What is known about documents and values before the pipeline runs: which of their parts have a declared type.
+//! Static type information for a pipeline: which parts of its documents and values have a declared type.
 
 use meshstore_api::{
     Error, Result,
@@ -10,7 +10,8 @@ use crate::{
     query::value::Segment,
 };
 
-/// Max bytes of the paths of typed fields. Each stage could multiply them, and they are sent with every page.
+/// Max total bytes of the paths of typed fields. Each stage could multiply the paths, and they are sent with every
+/// page.
 const MAX_PATH_BYTES: usize = 256 << 10;
 /// Bytes that a name counts towards that limit in addition to its length.
 const NAME_OVERHEAD: usize = 24;
@@ -58,15 +59,15 @@ impl Types {
     }
 }
 
-/// The documents that enter a stage.
+/// Describes the documents that enter a stage.
 pub(super) struct Input {
-    /// Whether they are those of the collection, with their built-in fields.
+    /// Whether they are the collection's stored documents, which have built-in fields.
     pub(super) is_stored: bool,
     pub(super) types: Types,
 }
 
 impl Input {
-    /// Documents that a stage has made.
+    /// Documents that an earlier stage has computed.
     pub(super) fn computed(types: Types) -> Self {
         Self { is_stored: false, types }
     }

@@ -1,4 +1,4 @@
-//! `$unwind`: a document for each element of a list.
+//! `$unwind`: outputs one document for each element of a list.
 
 use std::{ptr, slice};
 
@@ -24,9 +24,9 @@ use crate::{
 pub(super) struct Unwind {
     location: String,
     path: Vec<Segment>,
-    /// Where to put the position of the element.
+    /// The field that receives the element's position (`includeArrayIndex`).
     index: Option<Vec<Segment>>,
-    /// Whether a document without elements is passed on.
+    /// Whether a document is still output if the list is missing, null or empty (`preserveNullAndEmptyArrays`).
     keeps_empty: bool,
 }
 
@@ -68,19 +68,19 @@ impl Unwind {
         rest.iter().try_fold(find_member(row.members(), first.name())?, member)
     }
 
-    /// Passes a document on with another text, and with the position of its element if that is requested.
-    fn pass(&self, row: &Row<'_>, mut tree: Tree, position: Option<usize>, next: &mut Next<'_>) -> Result<Flow> {
+    /// Outputs the row with `tree` as its content, adding the element's position if that was requested.
+    fn emit(&self, row: &Row<'_>, mut tree: Tree, position: Option<usize>, next: &mut Next<'_>) -> Result<Flow> {
         if let Some(index) = &self.index {
             let position = position.map_or(NULL.into(), |position| position.to_string());
-            *tree.get_or_create_through_null(index).map_err(|reason| self.unreachable(&reason))? = Tree::text(position);
+            *tree.get_or_create_through_null(index).map_err(|reason| self.path_error(&reason))? = Tree::text(position);
         }
         let text = tree.to_text();
         drop(tree);
         next.budget.holding(text.len(), || next.push(&Row::stored(Document { text: &text, ..row.document })))
     }
 
-    /// Passes a document on for each element of `list`, which is a part of its text.
-    fn pass_each<'a>(&self, row: &Row<'a>, list: &'a str, next: &mut Next<'_>) -> Result<Flow> {
+    /// Outputs one document for each element of `list`, which must be a slice of the row's text.
+    fn emit_each<'a>(&self, row: &Row<'a>, list: &'a str, next: &mut Next<'_>) -> Result<Flow> {
         let (before, rest) = row.document.text.split_at(list.as_ptr().addr() - row.document.text.as_ptr().addr());
         let (_, after) = rest.split_at(list.len());
         let mut members = row.members().to_vec();
@@ -97,7 +97,7 @@ impl Unwind {
                         member.value = element;
                         next.push(&Row::with_members(Document { text: &text, ..row.document }, &members))
                     }
-                    _ => self.pass(row, Tree::text(text.as_str()), Some(position), next),
+                    _ => self.emit(row, Tree::text(text.as_str()), Some(position), next),
                 })?;
             if flow == Flow::Stop {
                 return Ok(Flow::Stop);
@@ -106,7 +106,7 @@ impl Unwind {
         Ok(Flow::Continue)
     }
 
-    fn unreachable(&self, reason: &PathError) -> Error {
+    fn path_error(&self, reason: &PathError) -> Error {
         Error::invalid(&self.location, "", format!("cannot write a field: {reason}"))
     }
 }
@@ -117,13 +117,13 @@ impl Stage for Unwind {
         let list = match self.find(row) {
             None | Some("null") if !self.keeps_empty => return Ok(Flow::Continue),
             Some(list) if list.starts_with('[') => list,
-            _ => return self.pass(row, Tree::text(text), None, next),
+            _ => return self.emit(row, Tree::text(text), None, next),
         };
         if self.keeps_empty && JsonScanner(list).elements().next().is_none() {
             let mut tree = Tree::text(text);
-            tree.remove(&self.path).map_err(|reason| self.unreachable(&reason))?;
-            return self.pass(row, tree, None, next);
+            tree.remove(&self.path).map_err(|reason| self.path_error(&reason))?;
+            return self.emit(row, tree, None, next);
         }
-        self.pass_each(row, list, next)
+        self.emit_each(row, list, next)
     }
 }

@@ -1,8 +1,8 @@
 //! Cache of decoded collections, since decoding one parses all its indexes. It serves the views that do not cache
-//! [settings](View::setting): transactions, the past, and embedded stores.
+//! [settings](View::setting): transactions, historical reads, and embedded stores.
 //!
-//! A collection is a function of its name and its record, which is compared for every call. So nothing has to be invalidated, and all
-//! stores of a process can share the cache.
+//! A decoded collection depends only on its name and its record, and the record is compared on every lookup. So nothing
+//! has to be invalidated, and all stores in a process can share the cache.
 
 use std::{
     collections::BTreeMap,

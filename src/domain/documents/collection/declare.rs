@@ -1,8 +1,8 @@
-//! Declaring collections: creates them, or changes them to what their owner declares.
+//! Declaring collections: creates a collection, or updates it to match its owner's declaration.
 //!
-//! What a declaration leaves out stays as it is. New indexes are built in the background; a new schema applies to what is
-//! written from then on. References to other documents can only be declared while the collection is empty: the core knows
-//! nothing of references in documents that were written before, so it could not enforce them.
+//! Anything that a declaration omits is left unchanged. New indexes are built in the background; a new schema applies
+//! only to later writes. References to other documents can only be declared while the collection is empty: the core has
+//! no record of the references in existing documents, so it could not enforce them.
 
 use std::collections::BTreeMap;
 
@@ -54,17 +54,17 @@ pub struct Declared {
     pub name: String,
     /// Whether it was created.
     pub created: bool,
-    /// Whether description, hint, schema or bounds were changed.
+    /// Whether the description, schema hint, schema or settings were changed.
     pub changed: bool,
-    /// Indexes that are added, and built from now on.
+    /// The indexes that are added. Building them starts with this write.
     pub added_indexes: Vec<String>,
     /// Indexes that are dropped.
     pub dropped_indexes: Vec<String>,
 }
 
-/// Creates a collection, or changes the existing one to what is declared. Missing indexes are added, and those that are
-/// declared differently are rebuilt; with `exactly`, those that are not declared are dropped. `None`: there is nothing to
-/// change.
+/// Creates a collection, or updates the existing one to match the declaration. Missing indexes are added, and indexes
+/// that are declared differently are rebuilt; with `exactly`, undeclared indexes are dropped. The write is `None` if
+/// there is nothing to change.
 ///
 /// Errors: `InvalidArgument`; `PermissionDenied` for a collection of another service; `Refused` if there are too many
 /// indexes or collections, or if references are declared for a collection that holds documents.
@@ -80,14 +80,14 @@ pub fn declare_collection(
     Ok((batch.write(), declared))
 }
 
-/// Several collections that are created, changed and dropped in one transaction.
+/// A batch of collections to create, change and drop in one transaction.
 pub(crate) struct CollectionBatch<'v> {
     pub(super) view: &'v View,
     pub(super) actor: &'v Actor,
     pub(super) scopes: Scopes,
     pub(super) guards: Vec<Compare>,
     pub(super) operations: Vec<Operation>,
-    /// The collections that it creates and changes, as they will be.
+    /// The new state of the collections that the batch creates or changes.
     declared: BTreeMap<String, Collection>,
     dropped: Vec<String>,
 }
@@ -157,7 +157,7 @@ impl<'v> CollectionBatch<'v> {
 
     /// The existing collection, or a new one, and whether it is empty.
     fn find_or_create(&self, scopes: &mut Scopes, name: &str) -> Result<(Collection, bool)> {
-        // Callers who may not read it are not told whether it exists.
+        // Do not reveal whether it exists to callers who may not read it.
         let may_read = access::check(self.view, self.actor, name, Permission::Read).is_ok();
         if let Some(found) = Collection::find(self.view, name)?.filter(|_| may_read) {
             let empty = self.view.records(found.documents(), &[], None, 1)?.is_empty();
@@ -168,7 +168,7 @@ impl<'v> CollectionBatch<'v> {
     }
 
     /// Changes `collection` to match a declaration, records the differences in `declared`, and returns the guards and
-    /// operations that store the result. `empty`: the collection has no documents.
+    /// operations that store the result. `empty` means that the collection has no documents.
     fn plan_changes(
         &self,
         scopes: &mut Scopes,
@@ -338,8 +338,8 @@ struct TargetIndexes {
     drop_others: bool,
 }
 
-/// The indexes that a declaration calls for; `None`: they stay as they are.
-/// `old_schema_indexes`: the indexes that the previous schema required, if the schema changes.
+/// The indexes that a declaration calls for; `None` if they stay unchanged. `old_schema_indexes` is set if the schema
+/// changes, and holds the indexes that the previous schema required.
 fn target_indexes(
     collection: &Collection,
     declaration: &Declaration,

@@ -1,4 +1,4 @@
-//! How collections grow: one record for each day has their sizes on that day.
+//! Collection growth history: one record per day holds the sizes of the collections on that day.
 //!
 //! The core always knows the size of a collection. So a sample takes one small transaction, and reads no documents.
 
@@ -27,7 +27,7 @@ use crate::{
 };
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::GROWTH, NO_SCOPE);
-/// Maximum number of samples that are kept: those of more than a year.
+/// Maximum number of daily samples that are kept, which covers more than a year.
 const MAX_SAMPLES: usize = 400;
 /// Maximum number of collections in a sample. The largest are chosen.
 const MAX_COLLECTIONS: usize = 500;
@@ -40,7 +40,7 @@ pub const DAY_MS: u64 = 86_400_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct StoredSample {
     at_ms: u64,
-    /// In the order of their names.
+    /// Sorted by name.
     collections: Vec<StoredSize>,
 }
 
@@ -62,8 +62,8 @@ pub fn is_due(view: &View, now_ms: u64) -> Result<bool> {
     Ok(is_missing && !view.records(ScopeId::new(keyspace::COLLECTIONS, NO_SCOPE), &[], None, 1)?.is_empty())
 }
 
-/// Stores today's sample unless there is one, and deletes the oldest. `sizes`: the names of the collections with their
-/// accounts.
+/// Stores today's sample unless it already exists, and deletes the oldest samples beyond the limit. `sizes` pairs each
+/// collection's name with its account.
 pub fn sample(view: &View, now_ms: u64, mut sizes: Vec<(String, Account)>) -> Result<Write> {
     sizes.sort_by_key(|(_, account)| std::cmp::Reverse(account.bytes));
     sizes.truncate(MAX_COLLECTIONS);
@@ -83,7 +83,7 @@ fn decode(view: &View, record: &Record) -> Result<StoredSample> {
     codec::decode(Kind::GrowthSample, &record.value).map_err(corrupt)
 }
 
-/// For an erasure: removes the collections that no longer exist from the samples.
+/// An erasure step that removes dropped collections from the samples.
 pub(crate) fn erase_dropped(view: &View, _: &Erasure) -> Result<Progress> {
     let existing: BTreeSet<String> = all(view)?.into_iter().map(|(name, _)| name).collect();
     let mut guards = Vec::new();

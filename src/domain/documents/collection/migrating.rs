@@ -109,15 +109,15 @@ impl Collection {
         self.try_decode(key, record).map_err(|fault| view.fault(fault))?
     }
 
-    /// Applies the pending migration to a document, without storing it; `None` if none is pending. Errors: the step or rule
-    /// that the document violates.
+    /// Applies the pending migration to a document, without storing it; `None` if none is pending. Errors: the step or
+    /// rule that the document violates.
     pub(in crate::documents) fn migrate_document(
         &self,
         document: &Document<'_>,
     ) -> Result<Option<MigratedDocument>, Misfit> {
         let Some(next) = &self.next else { return Ok(None) };
-        // Hide the metadata from the steps, as later reads do, so that they give the same result whatever the schema is by
-        // then.
+        // Hide the metadata from the steps, as later reads do, so that the steps give the same result even if the
+        // schema has changed by then.
         let text = next.steps.apply(&Document { metadata: Metadata::default(), ..*document })?;
         let links = match &next.schema {
             Some(schema) => schema.check(&self.name, &next.relations, &Document { text: &text, ..*document })?,
@@ -131,7 +131,7 @@ impl Collection {
         self.schema().map(|schema| schema.links_of(&self.relations, text)).unwrap_or_default()
     }
 
-    /// Whether its documents refer to those of `other`, which may be the same collection, by references that do not cascade.
+    /// Whether its documents have non-cascading references to documents of `other`, which may be the same collection.
     pub(super) fn blocks_deletes_in(&self, other: &Self) -> bool {
         let target_scope = other.stored.documents;
         reference_targets(self.schema(), &self.relations)
@@ -191,8 +191,8 @@ impl Collection {
         (Self { next: None, ..self.clone() }, operations)
     }
 
-    /// Whether the migration changes to which documents others refer, or what happens to these references when a document is
-    /// deleted.
+    /// Whether the migration adds or removes a reference field, or changes the target collection or `onDelete` mode of
+    /// one.
     pub(in crate::documents) fn changes_references(&self) -> bool {
         let Some(next) = &self.next else { return false };
         let before = reference_targets(self.schema(), &self.relations)

@@ -1,8 +1,9 @@
 //! Collections: their names, owners, limits and indexes.
 //!
 //! A collection is a record under its full name, `service.collection`, and a scope of the core that holds its documents.
-//! Dropping the scope drops all documents at once, however many there are, and the core enforces the scope's limits. Whoever
-//! writes a document reads the collection's record first and is guarded by it, so no write relies on an outdated definition.
+//! Dropping the scope drops all documents at once, however many there are, and the core enforces the scope's limits.
+//! Every document write reads the collection's record first and is guarded by it, so no write relies on an outdated
+//! definition.
 
 mod cache;
 mod declare;
@@ -107,7 +108,8 @@ pub(super) fn check_full_name(name: &str) -> Result<&str> {
     }
 }
 
-/// Whether the schema of a collection has fields that hold [datetimes](super::json::datetime). Errors: those of a read.
+/// Whether a collection's schema has [datetime](super::json::datetime) fields. Errors: any error from reading the
+/// collection.
 pub fn has_datetime_fields(view: &View, name: &str) -> Result<bool> {
     Ok(Collection::find(view, name)?.is_some_and(|collection| !collection.datetimes().is_empty()))
 }
@@ -127,8 +129,8 @@ impl Collection {
         Self::find(view, name)?.ok_or_else(|| missing(name))
     }
 
-    /// Like [`existing`](Self::existing), for calls that do not change the collection: it is not decoded again for each.
-    pub(super) fn shared(view: &View, name: &str) -> Result<Arc<Self>> {
+    /// Like [`existing`](Self::existing), but cached, for requests that do not change the collection's definition.
+    pub(super) fn cached(view: &View, name: &str) -> Result<Arc<Self>> {
         view.setting(&record_key(name), |record| cache::open(view, name, &record))?.ok_or_else(|| missing(name))
     }
 
@@ -190,7 +192,7 @@ impl Collection {
         self.schema().map_or(&[], Schema::datetimes)
     }
 
-    /// The fields whose declared types JSON does not have.
+    /// The fields whose declared type has no JSON equivalent.
     pub(super) fn typed_fields(&self) -> &[TypedField] {
         self.schema().map_or(&[], Schema::typed_fields)
     }
@@ -200,7 +202,7 @@ impl Collection {
         &self.relations
     }
 
-    /// How long a document stays after it was last written, in milliseconds.
+    /// A document's time to live after its last write, in milliseconds.
     pub(super) fn ttl_ms(&self) -> Option<u64> {
         Some(self.stored.ttl_ms).filter(|ttl_ms| *ttl_ms > 0)
     }
@@ -225,7 +227,7 @@ impl Collection {
         Compare::written_at(record_key(&self.name), self.revision())
     }
 
-    /// The reference by which a record is deleted together with the collection.
+    /// A reference that makes a record be deleted together with the collection.
     pub(super) fn reference(&self) -> Reference {
         Reference { key: record_key(&self.name), mode: ReferenceMode::Cascade }
     }
@@ -261,7 +263,7 @@ impl Collection {
         self.shapes.current()
     }
 
-    /// Whether a document of this shape may store something that migrations have removed or changed since.
+    /// Whether a document stored in this shape may contain data that later migrations have removed or changed.
     pub(super) fn discards_since(&self, shape: u32) -> bool {
         self.shapes.may_discard_since(shape)
     }
@@ -308,7 +310,7 @@ impl Collection {
         CollectionSettings { ttl_ms, max_documents, max_bytes }
     }
 
-    /// Describes the collection without revealing documents that the actor may not see. The result is that of [`show`].
+    /// Describes the collection without revealing documents that the actor may not see. See [`show`] for the result.
     fn describe_for(&self, view: &View, actor: &Actor) -> Result<(document::Collection, Option<ScopeId>)> {
         let mut info = self.describe(view)?;
         let Some(row_filter) = row_level::row_filter(view, actor, self)? else {
@@ -317,7 +319,7 @@ impl Collection {
         let size = read::visible_size(view, self, &row_filter)?;
         info.documents = size.documents;
         info.bytes = size.bytes;
-        // How far an index is built, and why it failed, would reveal something about other callers' documents.
+        // An index's build progress and failure reason would leak information about other callers' documents.
         for index in &mut info.indexes {
             index.state = IndexState::Ready;
             index.built = 0;
@@ -346,7 +348,7 @@ impl Collection {
     }
 }
 
-/// A page of the collections of all services, in the order of their names, from the name `start` on.
+/// A page of the collections of all services, in name order, beginning at the name `start`.
 pub(super) fn page(view: &View, start: &[u8]) -> Result<Vec<Collection>> {
     let open =
         |(key, record): (Key, Record)| Collection::open(view, &String::from_utf8_lossy(&key.user_bytes()), record);
@@ -370,8 +372,8 @@ pub fn show(view: &View, actor: &Actor, name: &str) -> Result<(document::Collect
     collection.describe_for(view, actor)
 }
 
-/// A page of collections, in the order of their names: those of one service, or all. A service sees only those that it may
-/// read.
+/// A request for a page of collections, ordered by name: either one service's, or all. A service sees only the
+/// collections that it may read.
 #[derive(Debug)]
 pub struct List {
     actor: Actor,
@@ -391,7 +393,7 @@ pub fn list(actor: &Actor, service: &str, page: &PageRequest) -> Result<List> {
 }
 
 impl List {
-    /// The revision at which the page must be read: that of the pages before it.
+    /// The revision at which the page must be read, which is that of the previous pages; `None` for the first page.
     pub fn revision(&self) -> Option<u64> {
         self.pager.revision()
     }

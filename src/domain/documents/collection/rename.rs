@@ -1,9 +1,9 @@
 //! Renames collections of one service, in one transaction.
 //!
-//! As in a [swap](super::swap), no document is written: the record of a collection says where its documents are, and moves to
-//! the new name. Its grants and its retention policy move with it, and the schemas that refer to it are rewritten. References
-//! between documents name scopes, so they stay valid. Rules of the cluster's policy, requests for access and archives belong to
-//! the name, and stay behind.
+//! As in a [swap](super::swap), no document is written: a collection's record points to its documents, and only that
+//! record moves to the new name. The grants and the retention policy move with it, and the schemas that refer to the
+//! collection are rewritten. References between documents use scopes, so they stay valid. The cluster's policy rules,
+//! access requests and archives are tied to the name, and do not move.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ use crate::documents::{
     schema::{Schema, direct_referrers, relations_scope, update_relation_records},
 };
 
-/// The new names of collections, by their old ones. Both are full names.
+/// Maps old collection names to new ones. Both are full names.
 pub type Renames = BTreeMap<String, String>;
 
 /// Makes the references in a schema of the service `owner` follow renamed collections. Returns whether any has changed.
@@ -44,7 +44,7 @@ pub fn rename_references(schema: &mut CollectionSchema, owner: &str, renames: &R
 }
 
 impl Collection {
-    /// A copy in which its own name and those that it refers to are the new ones.
+    /// A copy with the renames applied to its own name and to the collections that it refers to.
     fn after_renames(&self, renames: &Renames) -> Result<Self> {
         let new_name = |name: &String| renames.get(name).unwrap_or(name).clone();
         let mut renamed = Self { name: new_name(&self.name), ..self.clone() };
@@ -71,7 +71,7 @@ impl CollectionBatch<'_> {
         let mut affected: BTreeSet<String> = renames.keys().cloned().collect();
         for name in renames.keys() {
             let referrers = direct_referrers(view, name)?;
-            // Its owner's manifest or tables would continue to declare the old name.
+            // The other service's manifest or table definitions would still declare the old name.
             if let Some(foreign) = referrers.iter().find(|other| access::owner(other) != access::owner(name)) {
                 return Err(Error::Refused(format!(
                     "{name} cannot be renamed, because {foreign} of another service refers to it: remove that reference first"
@@ -79,7 +79,7 @@ impl CollectionBatch<'_> {
             }
             affected.extend(referrers);
         }
-        // A collection that begins to refer to one of these does not change that one's record.
+        // Declaring a new reference to one of these collections does not change its record, so guard the relations too.
         self.guards.push(Compare::unchanged_since(relations_scope(), view.revision()));
         let mut puts = Vec::new();
         for name in &affected {

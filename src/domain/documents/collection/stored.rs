@@ -51,7 +51,7 @@ pub(super) struct CollectionV4 {
     pub(super) next: Option<StoredPendingMigration>,
 }
 
-/// What a collection is to become by a migration in progress. Frozen (in kind `Collection`, version 4).
+/// The target definition of a migration in progress. Frozen (in kind `Collection`, version 4).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredPendingMigration {
     /// The version of the migration.

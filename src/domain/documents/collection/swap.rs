@@ -1,12 +1,12 @@
 //! Swaps the names of two collections at one revision, so that a restored one can replace the one in use.
 //!
-//! The record of a collection says where its documents are, and has its schema, indexes and shapes. So only the two records
-//! are exchanged, and no document is written. What belongs to the name stays with it: grants, requests for access, and how
-//! long documents are kept. Watches stay with the name, too, but must start over, since its whole content changes
-//! ([`watch`](crate::documents::watch)).
+//! A collection's record points to its documents, and holds its schema, indexes and shapes. So only the two records are
+//! exchanged, and no document is written. Grants, access requests and the retention policy stay with the name. Watches
+//! stay with the name too, but must start over, since all of the content changes ([`watch`](crate::documents::watch)).
 //!
-//! A collection to which others refer cannot be swapped: references name documents, not collections. They would continue to
-//! refer to the old documents, which have another name then, and no reference to the new ones could be written.
+//! A collection that is referenced cannot be swapped, because references point to documents, not to collection names.
+//! They would keep pointing to the old documents, now under the other name, and no reference to the new documents could
+//! be written.
 
 use meshstore_api::{
     Error, Result,
@@ -26,9 +26,9 @@ use crate::{
 
 /// Exchanges the names of two collections in one transaction.
 ///
-/// Errors: `InvalidArgument` if both are the same collection, or belong to two services; `NotFound`; `PermissionDenied`
-/// without the right to administer both; `Refused` if documents refer to those of one of them, or a migration of the service
-/// is in progress.
+/// Errors: `InvalidArgument` if both are the same collection, or belong to different services; `NotFound`;
+/// `PermissionDenied` without admin permission on both; `Refused` if either is referenced by documents, or a migration
+/// of the service is in progress.
 pub fn swap_names(view: &View, actor: &Actor, name: &str, other: &str) -> Result<Write> {
     let (first, grant_guard) = access::open_for(view, actor, &actor.full_name(name)?, Permission::Admin)?;
     let mut guards = vec![first.guard()];
@@ -40,8 +40,8 @@ pub fn swap_names(view: &View, actor: &Actor, name: &str, other: &str) -> Result
     let (second, grant_guard) = access::open_for(view, actor, &other_name, Permission::Admin)?;
     guards.push(second.guard());
     guards.extend(grant_guard);
-    // A collection that begins to refer to one of these does not change that one's record, so the guards above would not
-    // notice.
+    // Declaring a new reference to one of these collections does not change its record, so the guards above would not
+    // detect it.
     guards.push(Compare::unchanged_since(relations_scope(), view.revision()));
     guards.push(migration::check_none_running(view, first.owner())?);
     check_unreferenced(view, &first, &second)?;
@@ -57,7 +57,7 @@ pub fn swap_names(view: &View, actor: &Actor, name: &str, other: &str) -> Result
     Ok(Write::guarded(guards, operations))
 }
 
-/// Checks that no documents refer to those of `collection`, its own included.
+/// Checks that no collection has a reference field that targets `collection`. Self-references count too.
 fn check_unreferenced(view: &View, collection: &Collection, partner: &Collection) -> Result<()> {
     let mut referrers = direct_referrers(view, collection.name())?;
     let own = [collection, partner]

@@ -25,11 +25,11 @@ use crate::{
 pub(super) enum Condition {
     Equal(Operand),
     In(Vec<Operand>),
-    /// The value has the type of the operand, and compares to it like this.
+    /// The value has the operand's type, and stands in this relation to it.
     Relates(Relation, Operand),
     Exists(bool),
     Size(u64),
-    /// A text contains this, or a list has this element.
+    /// A string contains this substring, or a list contains this element.
     Contains(Check),
     StartsWith(Vec<u8>),
     EndsWith(Vec<u8>),
@@ -41,7 +41,7 @@ pub(super) enum Condition {
         divisor: i64,
         remainder: i64,
     },
-    /// All of these hold, possibly each for another element.
+    /// All of these hold, not necessarily for the same element.
     All(Vec<Condition>),
     /// A list has an element for which this holds.
     Element(ElementMatcher),
@@ -49,13 +49,14 @@ pub(super) enum Condition {
     Not(Vec<Condition>),
 }
 
-/// A value with which others are compared.
+/// The operand of a comparison.
 #[derive(Clone, Debug)]
 pub(super) struct Operand {
     pub(super) value: Value<'static>,
     /// Its normalised form, if it is a datetime.
     pub(super) datetime: Option<Value<'static>>,
-    /// How it is marked as a date. It is then compared by time, whether or not the schema declares the field.
+    /// Set if the operand is marked as a date. It is then compared by time, whether or not the schema declares the
+    /// field.
     pub(super) date_type: Option<DateType>,
     pub(super) json: AsWritten,
     /// Whether objects with the same members in another order are equal to it.
@@ -72,7 +73,7 @@ pub(super) enum DateType {
     Marked,
 }
 
-/// The JSON of an operand, with the type marks of its client.
+/// An operand's original JSON, including any type marks that the client added.
 #[derive(Clone)]
 pub(super) struct AsWritten(pub(super) String);
 
@@ -137,7 +138,8 @@ const REGEX_COST: usize = 8;
 const DOUBLE_DIGITS: usize = 17;
 
 impl Operand {
-    /// How a value compares to the operand; `None`: it has another type. `is_datetime`: the field holds datetimes.
+    /// Compares a value with the operand; `None` if their types differ. `is_datetime` is set if the field holds
+    /// datetimes.
     fn compare(&self, found: &Value<'_>, is_datetime: bool) -> Option<Ordering> {
         let normalized = if is_datetime || self.date_type.is_some() { datetime::try_normalize(found) } else { None };
         let as_datetime = self.datetime.as_ref().unwrap_or(&self.value);
@@ -211,7 +213,7 @@ impl Condition {
         }
     }
 
-    /// About how many times a value is read to evaluate it.
+    /// The approximate cost of evaluating the condition, in passes over a value.
     pub(super) fn cost(&self) -> usize {
         match self {
             Self::In(operands) => 1 + operands.len() / OPERANDS_PER_COST,
@@ -240,7 +242,7 @@ impl Condition {
         }
     }
 
-    /// The value to which it requires a field to be equal, if it does.
+    /// The operand, if this is an equality condition.
     pub(super) fn equality_operand(&self) -> Option<&Operand> {
         match self {
             Self::Equal(operand) => Some(operand),

@@ -1,7 +1,8 @@
 //! Evaluates a filter on the fields that an index entry holds, without the document.
 //!
-//! This is for indexes without lists on their paths, where a path leads to exactly one value. The conditions are the same code as
-//! for documents. An entry loses three things, and a condition that depends on one of them stays undecided:
+//! This applies only to indexes that are not multikey, so that each path leads to exactly one value. Conditions are
+//! evaluated by the same code as for documents. An entry loses three things, and a condition that depends on one of
+//! them stays undecided:
 //!
 //! * the rest of a long text or number, and the content of an object;
 //! * the difference between null and a missing value;
@@ -36,8 +37,8 @@ impl Matcher {
         (!has_uncovered_field && self.text.is_none()).then_some(fields)
     }
 
-    /// Whether the document with these fields matches; `None` if they are not enough to decide. `datetimes`: the fields that the
-    /// schema declares as such.
+    /// Whether the document with these indexed fields matches; `None` if they are not enough to decide. `datetimes` are
+    /// the fields that the schema declares as datetimes.
     pub(in crate::documents) fn matches_fields(
         &self,
         fields: &IndexedFields<'_>,
@@ -47,7 +48,7 @@ impl Matcher {
     }
 }
 
-/// Whether a field of an index holds the values under a path, in whichever order.
+/// Whether an index field holds the values under `path`, either as written or as normalised datetimes.
 fn is_field_of(field: &Field, path: &[Segment]) -> bool {
     matches!(field, Field::Value(indexed) if path::strip_datetime_prefix(indexed).unwrap_or(indexed) == path)
 }
@@ -85,7 +86,8 @@ impl Node {
     }
 }
 
-/// Three-valued logic: one verdict that is `decisive` decides; otherwise all must be known.
+/// Three-valued AND (if `decisive` is false) or OR (if true): any verdict equal to `decisive` is the result; otherwise
+/// the result is known only if all verdicts are.
 fn combine(verdicts: impl Iterator<Item = Option<bool>>, decisive: bool) -> Option<bool> {
     let mut combined = Some(!decisive);
     for verdict in verdicts {
@@ -98,7 +100,7 @@ fn combine(verdicts: impl Iterator<Item = Option<bool>>, decisive: bool) -> Opti
     combined
 }
 
-/// Whether all conditions hold for a value that is not a list; `None`: it is missing.
+/// Whether all conditions hold for a non-list value, which is `None` if it is missing.
 fn all_hold(conditions: &[Condition], value: Option<Value<'_>>, is_datetime: bool) -> bool {
     let found = [FoundValue { value, expands_lists: true }];
     conditions.iter().all(|condition| condition.matches(&found, is_datetime))

@@ -12,7 +12,8 @@ use crate::{
 };
 
 impl Matcher {
-    /// Errors: `InvalidArgument` if it asks for ids above or below a number, since numbers sort differently as strings.
+    /// Converts the operands of conditions on `_id` to strings. Errors: `InvalidArgument` for a range comparison with a
+    /// number, since numbers sort differently as strings.
     pub(super) fn with_ids_as_text(mut self) -> Result<Self> {
         convert_node(&mut self.root).map(|()| self)
     }

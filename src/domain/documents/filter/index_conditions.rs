@@ -1,9 +1,10 @@
 //! Translates a filter into conditions that indexes can serve (sargable predicates), for the query planner. Each of them
 //! holds for every document that the filter matches.
 //!
-//! An index either orders the datetimes of a field by time, under another name ([`path::datetime_index_path`]); or, if it was
-//! declared before the field was, it orders them as strings. In the second case, everything within a day of the datetime is
-//! searched. That is safe, since whatever an index finds is checked against the filter.
+//! An index orders a datetime field by time, under a separate name ([`path::datetime_index_path`]), unless the index
+//! was created before the field was declared as a datetime. In that case it orders the values as strings, and
+//! everything within a day of the datetime is scanned. That is safe, since every index hit is checked against the
+//! filter.
 
 use meshstore_api::model::transaction::Relation;
 
@@ -30,7 +31,7 @@ struct ConditionCollector<'m> {
 }
 
 impl Matcher {
-    /// The conditions that an index can serve. `datetimes`: the fields that the schema declares as such.
+    /// The conditions that an index can serve. `datetimes` are the fields that the schema declares as datetimes.
     pub(in crate::documents) fn conjuncts(&self, datetimes: &[Vec<Segment>]) -> Vec<Test> {
         let mut collector = ConditionCollector { datetimes, conjuncts: Vec::new() };
         collector.add_node(&self.root, None);
@@ -85,7 +86,8 @@ impl ConditionCollector<'_> {
         match (node, prefix) {
             (Node::All(nodes), _) => nodes.iter().for_each(|node| self.add_node(node, prefix)),
             (Node::Field(Path::Member(rest), conditions), Some(prefix)) => {
-                // The number may select an element of an element that is itself a list. The joined path would not lead there.
+                // A numeric segment may select from an element that is itself a list, which the joined path would not
+                // reach.
                 if rest.first().is_none_or(|first| first.element().is_some()) {
                     return;
                 }
@@ -122,8 +124,8 @@ impl ConditionCollector<'_> {
             Condition::Element(ElementMatcher { kind: ElementTest::Members(matcher), .. }) => {
                 self.add_node(&matcher.root, Some(path))
             }
-            // A missing value also counts if a list element lacks the object that should contain it, and an index does not
-            // have an entry for each of these.
+            // The condition also matches if a list element lacks the object that should contain the value, and an index
+            // does not have an entry for every such case.
             condition if path.len() > 2 && matches_missing(condition) => {}
             condition => self.add_comparison(path, condition),
         }

@@ -50,7 +50,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(super) struct Matcher {
     root: Node,
-    /// The search for `$text`, which the collection's text index serves.
+    /// The `$text` query, which is served by the collection's text index.
     text: Option<TextQuery>,
 }
 
@@ -85,7 +85,8 @@ impl Matcher {
         Self::parse_with(Parser::new(Subject::Documents), text)?.with_ids_as_text()
     }
 
-    /// Parses the filter of an index, a check or a migration. Its meaning must never change, so its ids are taken as they are.
+    /// Parses the filter of an index, a check or a migration. Its meaning must never change, so ids are not converted
+    /// to strings.
     pub(super) fn parse_stored(text: &str) -> Result<Self> {
         Self::parse_with(Parser::stored(Subject::Documents), text)
     }
@@ -130,7 +131,7 @@ impl Matcher {
         self.text.is_none() && matches!(&self.root, Node::All(nodes) if nodes.is_empty())
     }
 
-    /// The search for `$text`.
+    /// The `$text` query, if the filter has one.
     pub(super) fn text(&self) -> Option<&TextQuery> {
         self.text.as_ref()
     }
@@ -140,7 +141,7 @@ impl Matcher {
         self.root.matches(document)
     }
 
-    /// About how many times a document is read to evaluate it.
+    /// The approximate cost of evaluating the filter, in passes over a document.
     pub(super) fn cost(&self) -> usize {
         let mut cost = 0;
         self.root.any_field(&mut |_, conditions| {
@@ -158,16 +159,17 @@ impl Matcher {
         found
     }
 
-    /// Whether it can be the filter of a partial index: it uses only what is in the documents, and no regular expressions.
+    /// Whether it can be the filter of a partial index: it uses no `$text`, no built-in fields other than the id, and
+    /// no regular expressions.
     pub(super) fn suits_partial_index(&self) -> bool {
         self.text.is_none() && self.root.suits_partial_index()
     }
 
-    /// Whether every document that it matches is also matched by `other`. False if that is not evident.
+    /// Whether every document that it matches is also matched by `other`. Conservative: false if that cannot be shown.
     pub(super) fn implies(&self, other: &Self) -> bool {
         let own_conjuncts = self.root.conjunction();
         let other_conjuncts = other.root.conjunction();
-        // Compared as they were written: a query that wants to use a partial index repeats the index's filter.
+        // The comparison is syntactic: to use a partial index, a query must repeat the index's filter.
         other_conjuncts.iter().all(|node| own_conjuncts.iter().any(|own| format!("{own:?}") == format!("{node:?}")))
     }
 
@@ -204,7 +206,7 @@ impl Node {
         })
     }
 
-    /// Whether it holds if `test` decides the conditions on each field.
+    /// Evaluates the tree, using `test` to evaluate the conditions on each field.
     fn holds(&self, test: &impl Fn(&Path, &[Condition]) -> bool) -> bool {
         match self {
             Self::All(nodes) => nodes.iter().all(|node| node.holds(test)),

@@ -32,7 +32,7 @@ const MAX_REGEX_BYTES: usize = 256 << 10;
 /// Maximum number of regular expressions in a filter.
 const MAX_REGEXES: usize = 8;
 
-/// The pattern and the options of a value that is a regular expression.
+/// If the value is a `$regularExpression` literal, returns the object that holds its pattern and options.
 fn regex_literal(text: &str) -> Option<&str> {
     extended::only_member(text).filter(|(name, _)| name == extended::REGEX_LITERAL).map(|(_, literal)| literal)
 }
@@ -62,7 +62,7 @@ pub(super) struct Parser {
     /// Whether the filter may be stored. It must then mean the same in every release, so it has neither `$endsWith` nor marked
     /// dates.
     is_stored: bool,
-    /// The search for `$text`.
+    /// The `$text` query, if one was found.
     pub(super) text: Option<TextQuery>,
 }
 
@@ -89,7 +89,7 @@ const UNSUPPORTED_OPERATORS: [&str; 17] = [
     "$within",
 ];
 
-/// The error for an unsupported operator; `supported` are those that are possible there.
+/// The error for an unsupported operator; `supported` lists the operators that are valid at that location.
 fn unsupported_operator(location: &str, name: &str, supported: &str) -> Error {
     let rule = match UNSUPPORTED_OPERATORS.contains(&name) {
         true => format!("is an operator of MongoDB that meshstore does not support; the operators are: {supported}"),
@@ -324,7 +324,7 @@ impl Parser {
         parse_regex(pattern, options, location).map(Condition::Matches)
     }
 
-    /// The operand of `$regularExpression`. `options` replace its own.
+    /// Parses the operand of `$regularExpression`. `options`, if given, override the literal's own options.
     fn regex_literal(&mut self, text: &str, options: Option<&str>, location: &str) -> Result<Condition> {
         let parts = members(location, text)?;
         let part = |name| parts.get(name).map(|raw| raw.get());
@@ -332,7 +332,7 @@ impl Parser {
         self.regex(pattern, options.or(part("options")), location)
     }
 
-    /// `$in`: the value is equal to one of these, or matches one that is a regular expression.
+    /// `$in`: the value is equal to one of the items, or matches an item that is a regular expression.
     fn one_of(&mut self, text: &str, location: &str) -> Result<Condition> {
         let mut operands = Vec::new();
         let mut mismatches = Vec::new();
@@ -345,7 +345,7 @@ impl Parser {
         if mismatches.is_empty() {
             return Ok(Condition::In(operands));
         }
-        // One of them holds if not all of them fail.
+        // There is no OR condition, so use De Morgan's law: NOT (all alternatives fail).
         mismatches.push(Condition::Not(vec![Condition::In(operands)]));
         Ok(Condition::Not(mismatches))
     }

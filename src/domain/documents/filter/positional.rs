@@ -7,8 +7,9 @@ use crate::{
 };
 
 impl Matcher {
-    /// The position that `$` stands for: the first element that meets a condition on `list`, or else on another list. Of
-    /// several conditions the last counts, in the order of their fields. `None` if no element meets a condition.
+    /// The position that `$` stands for: the first element that meets a condition on `list`, or failing that, on
+    /// another list. If there are several conditions, the last one in field order wins. `None` if no element meets a
+    /// condition.
     pub(in crate::documents) fn matched_position(&self, document: &Document<'_>, list: &[Segment]) -> Option<usize> {
         let mut found = Vec::new();
         collect_matched_elements(&self.root, document, &mut found);
@@ -17,7 +18,8 @@ impl Matcher {
     }
 }
 
-/// The lists on which the filter has conditions, each with the element that met one.
+/// For each condition on a list, collects the list's path and the position of the first element that meets the
+/// condition.
 fn collect_matched_elements<'n>(node: &'n Node, document: &Document<'_>, into: &mut Vec<(&'n [Segment], usize)>) {
     match node {
         Node::All(nodes) => nodes.iter().for_each(|node| collect_matched_elements(node, document, into)),

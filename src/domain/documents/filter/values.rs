@@ -1,7 +1,8 @@
 //! Filters in MongoDB's notation on the values of a namespace. They mean the same as on documents.
 //!
-//! There are two differences. A value has no built-in fields, but `$key`, `$value` and `$metadata`; here each path begins with one of
-//! these three. And objects are equal whatever the order of their members, as in a namespace's other filters.
+//! There are two differences. Instead of a document's built-in fields, a value has `$key`, `$value` and `$metadata`,
+//! and each parsed path begins with one of these three. Also, object equality ignores member order, as in a namespace's
+//! other filters.
 
 use meshstore_api::{Error, Result};
 
@@ -46,7 +47,7 @@ impl ValueFilter {
         })
     }
 
-    /// About how many times a value is read to evaluate it.
+    /// The approximate cost of evaluating the filter, in passes over a value.
     pub(crate) fn cost(&self) -> usize {
         self.0.as_ref().map_or(0, Matcher::cost)
     }
@@ -58,7 +59,8 @@ impl ValueFilter {
 
     /// Conditions that hold for every matching value, provided that it has no list on the path of their field.
     pub(crate) fn conjuncts_without_lists(&self) -> Vec<Test> {
-        // Under `$value` itself, `$elemMatch` finds members that the value does not have at their paths.
+        // An `$elemMatch` on `$value` itself tests the members of list elements, which the value does not have under
+        // those paths.
         let tests_whole_value = self.fields().contains(&Field::Value(vec![]));
         let on_value = |Test { field, check }: Test| {
             let Field::Value(path) = field else { return None };
@@ -105,7 +107,7 @@ fn values_under<'d>(path: &Path, document: &Document<'d>) -> Vec<FoundValue<'d>>
         _ => document.value,
     };
     match (text, rest) {
-        // Bytes are neither null nor missing.
+        // A binary (non-JSON) value is neither null nor missing.
         (None, []) => vec![],
         (None, _) => vec![FoundValue::expanded(None)],
         (Some(text), []) => vec![FoundValue::expanded(value::Value::read(text))],

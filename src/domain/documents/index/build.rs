@@ -1,4 +1,4 @@
-//! What [`search::backfill`](crate::search::backfill) must know of a collection to build its indexes.
+//! Adapts collections to [`search::backfill`](crate::search::backfill), which builds their indexes.
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -22,7 +22,7 @@ use crate::{
 /// Builds the indexes of collections.
 pub type Build = backfill::Build<Collection>;
 
-/// The entries of a document in some indexes; or which of these indexes cannot hold it, and why.
+/// A document's entries in the given indexes, or a violation that says which index cannot hold the document, and why.
 pub(in crate::documents) fn checked_entries<'i>(
     view: &View,
     key: &Key,

@@ -42,7 +42,7 @@ pub(in crate::documents) fn plan_migration(
     Ok(MigrationIndexes { dropped, added })
 }
 
-/// The change of a collection's indexes to those that are declared.
+/// Plans the change from a collection's current indexes to the declared ones.
 pub(in crate::documents) struct Plan<'p> {
     pub(in crate::documents) name: &'p str,
     pub(in crate::documents) scopes: &'p mut Scopes,

@@ -1,4 +1,4 @@
-//! The definition of an index, as it is stored in the record of its collection, and the rules by which new ones are made.
+//! Index definitions as stored in a collection's record, and the rules for creating new ones.
 
 use meshstore_api::{
     Result,
@@ -25,10 +25,10 @@ pub(in crate::documents) struct Definition {
     pub(super) name: String,
     /// The scope of its entries.
     pub(super) scope: u32,
-    /// The scope of its unique entries; 0: it is not unique.
+    /// The scope of its unique entries; 0 if the index is not unique.
     pub(super) unique: u32,
     pub(super) fields: Vec<IndexedField>,
-    /// JSON, or empty; prefixed with [`CURRENT_RULES_MARK`] if that applies.
+    /// JSON, or empty. Prefixed with [`CURRENT_RULES_MARK`] if the index was built under the current filter rules.
     pub(super) filter: String,
     /// Whether it could not be built.
     pub(super) failed: bool,
@@ -88,13 +88,13 @@ impl IndexRules {
         Ok(Self(Some(schema.map(|schema| schema.datetimes().to_vec()).unwrap_or_default())))
     }
 
-    /// The stored form of a field that is declared.
+    /// The stored form of a declared field.
     pub(super) fn field(&self, SortField { field, descending }: SortField, is_text: bool) -> IndexedField {
         let is_datetime = !is_text && path::segments("field", &field).is_ok_and(|path| self.is_datetime_field(&path));
         IndexedField { field: if is_datetime { format!("{DATETIME_PREFIX}.{field}") } else { field }, descending }
     }
 
-    /// The stored form of a filter that is declared.
+    /// The stored form of a declared filter.
     pub(super) fn filter(&self, filter: String) -> String {
         if self.0.is_some() && !filter.is_empty() { format!("{CURRENT_RULES_MARK}{filter}") } else { filter }
     }
@@ -103,8 +103,8 @@ impl IndexRules {
         self.0.iter().flatten().any(|datetime| datetime.as_slice() == path)
     }
 
-    /// Whether an existing index may stay, although a new one might be made differently. A unique index stays in any case: if
-    /// it were replaced, it would not be enforced until the new one is built.
+    /// Whether an existing index can be kept, as opposed to being rebuilt under these rules. A unique index is always
+    /// kept: if it were replaced, uniqueness would not be enforced until the new one is built.
     pub(super) fn can_keep(&self, index: &Index) -> bool {
         let is_same = |SortPath { path, .. }: &SortPath| match path {
             Path::Member(path) => self.is_datetime_field(path) == index.datetimes.contains(path),

@@ -109,8 +109,8 @@ fn traverses_list(text: &str, path: &[Segment]) -> bool {
     })
 }
 
-/// The distinct values under a path, with the elements of a list instead of the list: bytes that identify and order each, and
-/// its JSON text.
+/// The values under a path for a `distinct` query, with lists replaced by their elements. Each is returned as a key
+/// that identifies and orders it, and its JSON text.
 pub(in crate::documents) fn distinct(document: &Document<'_>, path: &Path) -> Vec<(Vec<u8>, String)> {
     let mut keys = Vec::new();
     let is_datetime = path.is_datetime(document.metadata.datetimes);
@@ -122,7 +122,7 @@ pub(in crate::documents) fn distinct(document: &Document<'_>, path: &Path) -> Ve
             let normal = if is_datetime { datetime::try_normalize(value) } else { None };
             let mut encoded = order::component(Some(normal.as_ref().unwrap_or(value)), false, None).0;
             if !value.is_scalar() {
-                // For lists and objects the component only says which of these they are.
+                // For a list or an object, the component encodes only the type.
                 encoded.extend_from_slice(text.as_bytes());
             }
             (encoded, text)

@@ -1,33 +1,33 @@
 //! Secondary indexes on the documents of a collection: compound, multikey, unique, partial and full-text.
 //!
-//! **An index** is its definition, in the record of its collection; a scope of the core that holds the entries of each
-//! document; and a record of its build progress. Documents own their entries, so the core deletes them together. Every write
-//! of a document puts its entries into all indexes, including those that are not built yet. None can be missed: creating an
-//! index changes the collection's record, by which every such write is guarded. [`Build`] backfills the documents that
-//! were there before.
+//! **An index** consists of its definition, stored in its collection's record; a scope of the core that holds the
+//! entries of each document; and a record of its build progress. Documents own their entries, so the core deletes them
+//! together. Every document write adds entries to all indexes, including those that are not built yet. No write can be
+//! missed: creating an index changes the collection's record, which guards every such write. [`Build`] backfills the
+//! existing documents.
 //!
 //! **Entries.** A field has an entry for every value under its path, and for every element of a value that is a list
-//! ([`key::components`]); an index on several fields has one for every combination. So one rule holds whatever a filter asks:
-//! of every document that matches, some entry is within the ranges that the plan scans. A document with a list in an
-//! indexed field also has the mark [`MULTIKEY_MARK`] among its entries, and one whose value was too long and therefore truncated
-//! has the mark [`TRUNCATED_MARK`]. An index with such marks gives no sort order, and with [`MULTIKEY_MARK`] a range is
-//! narrowed by one of its bounds only, since different elements may satisfy each.
+//! ([`key::components`]); an index on several fields has one for every combination. So for any filter, every matching
+//! document has an entry within the ranges that the plan scans. A document with a list in an indexed field also has a
+//! [`MULTIKEY_MARK`] entry, and one whose value was too long and therefore truncated has a [`TRUNCATED_MARK`] entry. An
+//! index with such marks cannot provide a sort order, and with [`MULTIKEY_MARK`] a range is narrowed by only one of its
+//! bounds, since different elements may satisfy each.
 //!
-//! **Unique indexes** have a second scope, in which the core keeps each entry unique. They need both, since unique entries
-//! cannot be walked in order. Nothing is truncated there: a value that is too long is refused. A document whose indexed fields
-//! are all missing or null has no unique entry. If existing documents have duplicate values, or too much data in a field, the
-//! index cannot be built. Then its scopes are dropped, its record says why and which documents conflict, and it enforces
-//! nothing: a write must not fail because of it.
+//! **Unique indexes** have a second scope, in which the core enforces that each entry is unique. They need both scopes,
+//! since unique entries cannot be scanned in order. Unique entries are never truncated: a value that is too long is
+//! refused. A document whose indexed fields are all missing or null has no unique entry. If existing documents have
+//! duplicate values, or too much data in a field, the index cannot be built. Its scopes are then dropped, its progress
+//! record says why and which documents conflict, and it enforces nothing: a failed index must not make writes fail.
 //!
 //! **Partial indexes** only have entries of documents that match their filter, and serve queries that imply this filter.
 //!
-//! **Datetimes.** For a field that the schema declares as a `datetime` an index orders values by time
-//! ([`datetime`](super::json::datetime)). Its definition then names the field differently ([`path::datetime_index_path`]). An
-//! index from before that declaration, or from before there were such indexes, holds the texts as they were written. It still
-//! narrows a search, with bounds that are a day wider, since whatever it finds is checked against the filter; but it gives no
-//! sort order until its collection is declared again.
+//! **Datetimes.** If the schema declares a field as a `datetime`, an index orders its values by time
+//! ([`datetime`](super::json::datetime)), and the definition names the field differently
+//! ([`path::datetime_index_path`]). An index created before that declaration, or by a release without datetime indexes,
+//! holds the strings as they were written. It still narrows a search, with bounds that are a day wider, since every hit
+//! is checked against the filter; but it cannot provide a sort order until its collection is declared again.
 //!
-//! **Text indexes** have entries of another kind, which [`text`] makes, and serve `$text` alone.
+//! **Text indexes** have a different kind of entry, which [`text`] generates, and serve only `$text` queries.
 
 pub(super) mod build;
 mod changes;
@@ -90,7 +90,7 @@ const MAX_UNIQUE_BYTES: usize = 1_024;
 const ENTRY_OVERHEAD: usize = 16;
 /// Maximum bytes of entries of one document, in all indexes.
 const MAX_ENTRY_BYTES: usize = 256 << 10;
-/// When a text search should be repeated if its index is still being built, in milliseconds.
+/// The retry-after for a text search whose index is still being built, in milliseconds.
 const RETRY_AFTER_MS: u64 = 200;
 
 /// The build progress of an index. Frozen (kind `CollectionIndex`, version 1).
@@ -110,7 +110,7 @@ struct Progress {
 pub(super) struct Index {
     pub(super) definition: Definition,
     fields: Vec<SortPath>,
-    /// Those of its fields that it orders as datetimes.
+    /// The indexed fields that are ordered as datetimes.
     datetimes: Vec<Vec<Segment>>,
     /// The filter of a partial index.
     filter: Option<Matcher>,
@@ -119,7 +119,7 @@ pub(super) struct Index {
 }
 
 impl Index {
-    /// Parses a stored index. Errors: this release does not know its fields or its filter.
+    /// Parses a stored index. Errors: if this release cannot parse its fields or its filter.
     pub(super) fn open(definition: Definition, texts: &[StoredText]) -> Result<Self> {
         let field = |field: &IndexedField| {
             Ok(SortPath { path: path::parse("field", field.name())?, descending: field.descending })
@@ -135,7 +135,7 @@ impl Index {
         Ok(Self { definition, fields, datetimes, filter, text })
     }
 
-    /// What is stored of a text index besides its definition.
+    /// The settings that are stored for a text index in addition to its definition; `None` for other indexes.
     pub(super) fn stored_text(&self) -> Option<StoredText> {
         self.text.as_ref().map(|text| text.stored(self.definition.scope))
     }
@@ -195,7 +195,7 @@ impl Index {
         Ok(self.put_progress(&Progress { collection: collection.into(), ..self.progress(view)? }))
     }
 
-    /// The operations that create the index. `is_built`: it starts out complete, and needs no [`Build`].
+    /// The operations that create the index. With `is_built` it starts out complete, and needs no [`Build`].
     pub(super) fn create(&self, collection: &str, is_built: bool) -> Vec<Operation> {
         let set = |scope| Operation::SetScope { scope, settings: ScopeSettings::default() };
         let progress = Progress {
@@ -211,7 +211,7 @@ impl Index {
         Operation::Put { key: self.progress_key(), put: Put::value(codec::encode(Kind::CollectionIndex, progress)) }
     }
 
-    /// Drops its scopes. Those of an index that could not be built were dropped when the build was aborted.
+    /// Drops its scopes. A failed index has none left: they were dropped when its build was aborted.
     fn drop_scopes(&self, scopes: &mut Scopes) -> Vec<Operation> {
         if self.definition.failed {
             return Vec::new();
@@ -255,8 +255,8 @@ impl Index {
         Ok(CollectionIndex { spec: self.spec(), state, built })
     }
 
-    /// Adds the entries of a document to those that it has in other indexes. Errors: `InvalidArgument` if they are too many,
-    /// or too large together.
+    /// Appends a document's entries to `into`, which holds its entries for other indexes. Errors: `InvalidArgument` if
+    /// there are too many entries, or their total size is too large.
     fn add_entries(&self, document: &Document<'_>, into: &mut Vec<Entry>) -> Result<()> {
         self.add_entries_unbounded(document, into)?;
         if into.iter().map(|entry| entry.key.len() + ENTRY_OVERHEAD).sum::<usize>() > MAX_ENTRY_BYTES {
@@ -403,10 +403,9 @@ pub(super) fn text_index(collection: &Collection) -> Option<&Index> {
 }
 
 impl Index {
-    /// Searches a text index: the documents that match according to the entries alone, among those visible to the caller.
+    /// Searches a text index for the documents that are visible to the caller and match according to the entries alone.
     ///
-    /// Unlike other queries, this one cannot do without its index: all documents would have to be split into words for each
-    /// search.
+    /// Unlike other queries, this one cannot fall back to a scan, which would tokenize every document for each search.
     ///
     /// Errors: `ResourceExhausted` while the index is being built; `Refused` if too many documents match.
     pub(super) fn search(&self, view: &View, query: &text::TextQuery, visibility: Visibility<'_>) -> Result<Ranking> {
@@ -422,13 +421,14 @@ impl Index {
         }
     }
 
-    /// Whether a document that was found has the phrases that are searched for, which the entries alone do not tell.
+    /// Whether a candidate document contains the query's phrases, which the index entries alone cannot show.
     pub(super) fn has_phrases(&self, document: &Document<'_>, query: &text::TextQuery) -> bool {
         self.text.as_ref().is_some_and(|text| text.has_phrases(&self.fields, document, query))
     }
 }
 
-/// The entries of a document in some indexes. Errors: `InvalidArgument` if they are too many, or too large together.
+/// A document's entries in the given indexes. Errors: `InvalidArgument` if there are too many entries, or their total
+/// size is too large.
 pub(super) fn entries(indexes: &[Index], document: &Document<'_>) -> Result<Vec<Entry>> {
     let mut entries = Vec::new();
     indexes.iter().try_for_each(|index| index.add_entries(document, &mut entries))?;
@@ -443,7 +443,8 @@ pub(super) struct UsableIndexes {
     pub(super) building: Vec<String>,
 }
 
-/// Finds the indexes that can serve a filter: narrow it by one of its `conjuncts`, or give the order `sort`.
+/// Finds the indexes that can serve a filter, either by narrowing the scan with one of its `conjuncts` or by providing
+/// the order `sort`.
 pub(super) fn usable_indexes(
     view: &View,
     collection: &Collection,

@@ -1,4 +1,4 @@
-//! Declared indexes: checks them, and names those without a name.
+//! Validates index specs, and generates names for unnamed indexes.
 
 use meshstore_api::{
     Error, Result, limits,
@@ -17,7 +17,7 @@ use crate::{
 
 /// Longest filter of an index, in bytes of JSON.
 const MAX_FILTER_BYTES: usize = 4 << 10;
-/// Longest name that is made of fields, in bytes.
+/// Maximum length of an index name, whether given or generated, in bytes.
 const MAX_NAME_BYTES: usize = limits::ID_BYTES;
 
 /// Checks specs, and fills in missing names. Errors: `InvalidArgument`.
@@ -92,7 +92,7 @@ pub(in crate::documents) fn auto_name(spec: &IndexSpec) -> String {
     name_from_fields(&spec.fields, spec.text.is_some())
 }
 
-/// A name made of the fields, as MongoDB does it.
+/// Generates a name from the fields, as MongoDB does.
 fn name_from_fields(fields: &[SortField], text: bool) -> String {
     let kind = |descending| match (text, descending) {
         (true, _) => "text",

@@ -39,8 +39,8 @@ impl UniqueIndex {
     }
 }
 
-/// The error for an entry that the document `holder` has in the unique index with this scope. The index is not among
-/// `visible_indexes`, and the entry is `None`, if the caller may not see them.
+/// The error for a duplicate of an entry that the document `holder` already has in the unique index `scope`. If the
+/// caller may not see the index, it is missing from `visible_indexes`; if it may not see the entry, `entry` is `None`.
 pub(crate) fn duplicate_error(
     visible_indexes: &[UniqueIndex],
     scope: u32,

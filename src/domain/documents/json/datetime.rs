@@ -1,9 +1,10 @@
 //! Datetimes: points in time, written as strings in the format of RFC 3339, and compared by time instead of by spelling.
 //!
-//! They are in fields that a schema declares as a `datetime`, and in the built-in fields `_created_at` and `_updated_at`.
-//! Each datetime has one normal form, in UTC with nine fractional digits, so that the order of the texts is the order in
-//! time. Other texts in such a field, or in a filter on it (`2026-12`), are compared as they are. So `$lt` and the like only
-//! accept the prefix of a datetime, which sorts where one expects it ([`is_bound`]).
+//! They occur in fields that a schema declares as a `datetime`, and in the built-in fields `_created_at` and
+//! `_updated_at`. Each datetime has one normal form, in UTC with nine fractional digits, so that string order is
+//! chronological order. Other strings in such a field, or in a filter on it (`2026-12`), are compared as they are. That
+//! is why `$lt` and the like accept only a datetime or a prefix of one, which sorts where one would expect
+//! ([`is_bound`]).
 
 use std::borrow::Cow;
 
@@ -82,7 +83,7 @@ fn format_utc(instant: OffsetDateTime, digits: usize) -> String {
     )
 }
 
-/// The text of a time in milliseconds since 1970, as the store writes it; `None` if the year is not within 0 to 9999.
+/// Formats milliseconds since 1970 as the store writes datetimes; `None` if the year is not within 0 to 9999.
 pub(crate) fn from_unix_ms(ms: i64) -> Option<String> {
     let instant = OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000).ok()?;
     (0..=9_999).contains(&instant.year()).then(|| format_utc(instant, 3))
@@ -95,13 +96,13 @@ pub(crate) fn try_normalize(value: &Value<'_>) -> Option<Value<'static>> {
     Some(Value::Text(Cow::Owned(format_utc(instant, 9).into_bytes())))
 }
 
-/// Whether a JSON text is a string as the clients write a `datetime` of Python or a `Date` of JavaScript: with its first hyphen
-/// escaped, which no other encoder does.
+/// Whether a JSON string has the type mark with which the clients write a Python `datetime` or a JavaScript `Date`: its
+/// first hyphen is escaped, which no other encoder does.
 pub(crate) fn has_type_mark(json: &str) -> bool {
     json.starts_with('"') && json.get(5..11).is_some_and(|hyphen| hyphen.eq_ignore_ascii_case(r"\u002d"))
 }
 
-/// Whether a value is a string that begins with a day, as `2026-01-31` and `2026-01-31 08:15` do.
+/// Whether a value is a string that begins with a date, as `2026-01-31` and `2026-01-31 08:15` do.
 pub(crate) fn begins_with_day(value: &Value<'_>) -> bool {
     let Value::Text(text) = value else { return false };
     text.get(.."2026-01-31".len()).and_then(|day| std::str::from_utf8(day).ok()).is_some_and(is_bound)

@@ -6,9 +6,9 @@
 //! {"$numberInt": "5"}  {"$numberLong": "5"}  {"$numberDouble": "0.5"}  {"$numberDecimal": "0.50"}      the number, with all its digits
 //! ```
 //!
-//! Documents, filters and updates that come in with such values get plain ones instead. Other objects with a `$` name, like
-//! `{"$ref": ...}` in a JSON Schema, stay as they were sent. In a document so do NaN, the infinities, and dates outside of the
-//! years 0 to 9999.
+//! Such values are converted to plain JSON in incoming documents, filters and updates. Other objects with a `$` name,
+//! like `{"$ref": ...}` in a JSON Schema, stay as they were sent. In a document, NaN, the infinities, and dates outside
+//! the years 0 to 9999 also stay as they were sent.
 
 use std::borrow::Cow;
 
@@ -26,10 +26,10 @@ const DATE: &str = "$date";
 /// How Extended JSON writes `/^a/i`: `{"$regularExpression": {"pattern": "^a", "options": "i"}}`.
 pub(crate) const REGEX_LITERAL: &str = "$regularExpression";
 
-/// How stored steps of migrations write a number that does not fit into 64 bits: `{"$number": "12345678901234567890123"}`.
+/// How stored migration steps write a number that does not fit into 64 bits: `{"$number": "12345678901234567890123"}`.
 pub(crate) const EXACT_NUMBER: &str = "$number";
 
-/// The JSON text of a value in a stored step, in which such numbers become ordinary ones with all of their digits.
+/// Serializes a value of a stored step, turning each `{"$number": ...}` into an ordinary number with all its digits.
 pub(crate) fn unwrap_exact_numbers(value: &serde_json::Value) -> Result<String> {
     let unwrap = |_: &str, text: &str| {
         let digits = only_member(text).filter(|(name, _)| name == EXACT_NUMBER);

@@ -1,5 +1,5 @@
-//! JSON as documents use it: the values that a [`path`] leads to, how they [`compare`], [`datetime`]s, MongoDB's [`extended`]
-//! notation, and an editable [`tree`].
+//! JSON handling for documents: [`path`] lookup, value ordering ([`compare`]), [`datetime`]s, MongoDB's [`extended`]
+//! JSON, and an editable [`tree`].
 
 pub(super) mod compare;
 pub(super) mod datetime;

@@ -5,9 +5,9 @@
 //! several values. An object in a list that lacks the member counts as a missing value, and so does a number with too large
 //! an exponent to be compared.
 //!
-//! *Filters* use [`Path::filter_values`]. It distinguishes an element that was selected by its number from other values, and
-//! finds nothing at all in a list without objects. *Sort orders and indexes* use [`Path::values`], which always yields
-//! something, if only a missing value, so that every document has a position in them.
+//! *Filters* use [`Path::filter_values`]. It distinguishes an element that was selected by its number from other
+//! values, and finds nothing at all in a list without objects. *Sort orders and indexes* use [`Path::values`], which
+//! always yields at least a missing value, so that every document has a sort position and an index entry.
 //!
 //! Values are found in the JSON text itself: a document is never parsed as a whole.
 //!
@@ -48,7 +48,7 @@ pub(crate) struct Metadata<'a> {
     pub(crate) updated_at_ms: u64,
     /// The revision that wrote it last.
     pub(crate) revision: u64,
-    /// The service that inserted it.
+    /// The service or principal that inserted it.
     pub(crate) owner: &'a str,
     /// The fields that the collection's schema declares as [`datetime`]s.
     pub(crate) datetimes: &'a [Vec<Segment>],
@@ -77,7 +77,7 @@ pub(crate) enum BuiltinField {
     UpdatedAt,
     /// The revision that wrote it last.
     Revision,
-    /// The service that inserted it.
+    /// The service or principal that inserted it.
     Owner,
 }
 
@@ -140,7 +140,7 @@ pub(crate) fn segments(location: &str, name: &str) -> Result<Vec<Segment>> {
 }
 
 impl Path {
-    /// The field by which indexes and plans know this path; `None`: it cannot be indexed.
+    /// The field that represents this path in indexes and query plans; `None` if it cannot be indexed.
     pub(crate) fn field(&self) -> Option<Field> {
         match self {
             Self::Id => Some(Field::Key),
@@ -183,7 +183,7 @@ impl Path {
         values
     }
 
-    /// The values; `None` for a missing one.
+    /// The values under the path; `None` for a missing one.
     pub(crate) fn values<'a>(&self, document: &Document<'a>) -> Vec<Option<Value<'a>>> {
         match self {
             Self::Id => vec![Some(Value::Text(Cow::Borrowed(document.id.as_bytes())))],
@@ -249,7 +249,7 @@ pub(crate) fn values<'a>(text: &'a str, path: &[Segment]) -> Vec<Option<Value<'a
     found
 }
 
-/// Values of two paths that belong together; `None` for a missing one.
+/// The values of two paths within the same list element or object; `None` for a missing one.
 pub(crate) struct PairedValues<'a> {
     pub(crate) left: Vec<Option<Value<'a>>>,
     pub(crate) right: Vec<Option<Value<'a>>>,
@@ -324,7 +324,7 @@ impl<F> ValueWalk<F> {
     }
 }
 
-/// The id that a number or an object stands for: its JSON text, without spaces. `None` for other values.
+/// The id that a number or an object stands for: its compact JSON text. `None` for other values.
 pub(crate) fn id_text(value: &Value<'_>) -> Option<String> {
     match value {
         Value::Number(number) => Some(number.to_json()),
@@ -358,7 +358,7 @@ pub(crate) fn to_json(value: &Value<'_>) -> String {
     }
 }
 
-/// The first list on the path, or at its end, and how many names lead there; `None`: there is none.
+/// The first list along the path or at its end, and the number of segments that lead to it; `None` if there is no list.
 pub(crate) fn first_list<'a>(text: &'a str, path: &[Segment]) -> Option<(usize, &'a str)> {
     let mut text = text;
     let mut depth = 0;

@@ -1,6 +1,6 @@
-//! Marks datetimes in the filters of updates in migrations. A step is stored until every document has gone through it, and
-//! must mean the same whatever schema the collection has by then. So it cannot rely on the schema to say which fields hold
-//! datetimes: the step itself says it, by `{"$date": ...}`.
+//! Marks datetimes in the filters of a migration's updates. A step is stored until every document has gone through it,
+//! and must mean the same whatever schema the collection has by then. So it cannot rely on the schema to say which
+//! fields hold datetimes, and instead wraps each datetime operand in `{"$date": ...}`.
 
 use serde_json::{Map, Value, json};
 
@@ -9,7 +9,7 @@ use crate::documents::json::datetime;
 /// Operators that compare their operands with the value of a field.
 const COMPARISON_OPERATORS: [&str; 10] = ["$eq", "$ne", "$gt", "$gte", "$lt", "$lte", "$in", "$nin", "$all", "$not"];
 
-/// The filter, in which every datetime that is compared with one of these fields is marked.
+/// A copy of the filter in which every datetime that is compared with a datetime field is marked.
 pub(super) fn mark_datetimes(filter: &Value, holds_datetimes: &impl Fn(&str) -> bool) -> Value {
     let mark_nested = |filter: &Value| mark_datetimes(filter, holds_datetimes);
     let Value::Object(conditions) = filter else { return filter.clone() };

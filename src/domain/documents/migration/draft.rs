@@ -1,4 +1,4 @@
-//! A collection to which a migration makes changes, before anything is written.
+//! A draft of a collection: a working copy to which a migration's changes are applied before anything is written.
 
 use meshstore_api::{
     Error, Result,
@@ -26,7 +26,7 @@ use crate::{
     query::decimal::Decimal,
 };
 
-/// What all changes of a migration have in common.
+/// State that is shared by all changes of a migration.
 #[derive(Default)]
 pub(in crate::documents) struct Context {
     /// The exact digits of the numbers in the changes, and in the schemas that they change.
@@ -99,7 +99,7 @@ pub(super) fn index_spec(index: &WrittenIndex, context: &Context) -> Result<Inde
     })
 }
 
-/// Whether a field is the same as another, or a part of it.
+/// Whether `name` is `field` or is nested within it.
 pub(super) fn is_within(name: &str, field: &str) -> bool {
     name == field || name.strip_prefix(field).is_some_and(|rest| rest.starts_with('.'))
 }
@@ -147,7 +147,7 @@ impl Draft {
         self.schema.as_ref().map_or_else(|| Ok(String::new()), |schema| context.digits.written(schema))
     }
 
-    /// The declaration of the collection, if no documents are affected.
+    /// The collection's declaration, which is used if the migration affects no documents.
     pub(super) fn declaration(&self, context: &Context) -> Result<Declaration> {
         Ok(Declaration {
             description: self.description.clone(),

@@ -1,5 +1,5 @@
-//! For an [erasure](crate::erasure): the cursor of a migration is the id of a document, and persists for as long as the
-//! migration is paused.
+//! The [erasure](crate::erasure) step for migration cursors. A cursor is a document id, and it persists for as long as
+//! the migration is paused.
 
 use meshstore_api::{Result, model::key::prefix_end};
 use meshstore_core::View;
@@ -11,7 +11,7 @@ use crate::{
     search::backfill::moved_cursor,
 };
 
-/// Moves a cursor that is the id of a deleted document.
+/// Moves one cursor that is the id of a deleted document, so that the id is no longer stored.
 pub(crate) fn erase_cursors(view: &View, _: &Erasure) -> Result<Progress> {
     let heads = view.records(SCOPE, &[HEAD_PREFIX], prefix_end(&[HEAD_PREFIX]).as_deref(), usize::MAX)?;
     for service in heads.iter().filter_map(|(key, _)| service_of(key)) {

@@ -1,9 +1,9 @@
 //! Checks that a field exists before a migration changes it. With a mistyped name the migration would do nothing, and use up
 //! its version.
 //!
-//! A field exists if the schema or an index names it, if an earlier change creates it, or if a document has it. If the schema
-//! is open, it may also be in a document beyond those that were examined ([`MAX_EXAMINED`]), or the collection may still be
-//! empty: then it is taken to exist.
+//! A field exists if the schema or an index names it, if an earlier change creates it, or if a document has it. If the
+//! schema is open, the field is also assumed to exist when the collection is empty, or has more documents than are
+//! examined ([`MAX_EXAMINED`]).
 //!
 //! Changes that undo a migration are not checked: undoing must be possible whatever has happened to the documents since.
 
@@ -54,7 +54,7 @@ impl Draft {
         Err(Error::Refused(format!("{} has no field {field}{hint}", self.name)))
     }
 
-    /// Checks that the fields exist from which a new value is made. Errors: `Refused`.
+    /// Checks that the fields that a `using` template refers to exist. Errors: `Refused`.
     pub(super) fn check_sources(&self, view: &View, using: Option<&Using>) -> Result<()> {
         let Some(Using::Template(template)) = using else { return Ok(()) };
         let template = template.replace("{{", "");

@@ -35,13 +35,13 @@ pub struct MigratingCollection {
     service: String,
     head: Head,
     name: String,
-    /// `None`: the collection was dropped after the migration had ended.
+    /// `None` if the collection was dropped after the migration had ended.
     collection: Option<Collection>,
     /// The oldest shape of the documents that this step has processed.
     oldest_shape: Cell<u32>,
 }
 
-/// The service to which the record of a [`Head`] belongs; `None`: the key belongs to another kind of record.
+/// The service whose [`Head`] has this key; `None` if the key belongs to another kind of record.
 pub(super) fn service_of(key: &Key) -> Option<String> {
     let user = key.user_bytes();
     let (prefix, service) = user.split_first()?;

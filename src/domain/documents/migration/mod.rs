@@ -1,5 +1,5 @@
-//! Online schema migrations change the schema, indexes and documents of a service's collections, in the order of their
-//! versions, and can be undone.
+//! Online schema migrations change the schema, indexes and documents of a service's collections. They are applied in
+//! version order, and can be undone.
 //!
 //! A migration that affects no existing documents is one transaction. Otherwise each collection records its target definition
 //! ([`migrating`](super::collection::migrating)), and the leader runs a job ([`job`]) through its documents. The job checks
@@ -7,7 +7,7 @@
 //! checked, a single transaction switches the collections to their target definitions. So at no time are some documents
 //! migrated and others not. If one of them cannot be migrated, or the migration is cancelled, everything stays as it was.
 //!
-//! What is written in the meantime must fit the collection both before and after the migration. Otherwise it is refused, and
+//! Writes during a migration must be valid for the collection both before and after it. Otherwise they are refused, and
 //! the error names the migration.
 //!
 //! One record for each service says which version is in effect and how far the work has progressed. Every call that begins,
@@ -63,10 +63,10 @@ const MAX_CHANGES: usize = 256;
 /// The value of `down` for a migration that cannot be undone.
 const IRREVERSIBLE: &str = "irreversible";
 
-/// The migrations of a service. Frozen (kind `MigrationHead`, version 1).
+/// A service's migration state. Frozen (kind `MigrationHead`, version 1).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Head {
-    /// The version that is in effect; 0: none is.
+    /// The version that is in effect; 0 if there is none.
     applied: u64,
     work: Option<Work>,
 }
@@ -89,7 +89,7 @@ struct Work {
 struct Task {
     /// `service.collection`.
     collection: String,
-    /// Documents that have been processed.
+    /// The number of documents processed so far.
     done: u64,
     /// The id of the last processed document; `None` once all are processed.
     behind: Option<Bytes>,
@@ -132,7 +132,7 @@ fn migration_key(service: &str, version: u64) -> Key {
     SCOPE.key(&[key_prefix(service).as_slice(), &version.to_be_bytes()].concat())
 }
 
-/// A decoded record of this module; `None` if there is none.
+/// Reads and decodes a migration record; `None` if it does not exist.
 fn read_record<T: serde::de::DeserializeOwned>(view: &View, key: &Key, kind: Kind) -> Result<Option<(T, Record)>> {
     let Some(record) = view.record(key)? else { return Ok(None) };
     let corrupt = |error| view.fault(Fault::bug(format!("the record {key} cannot be read: {error}")));
@@ -177,7 +177,7 @@ impl StoredMigration {
         Operation::Put { key: migration_key(service, version), put }
     }
 
-    /// The migration as callers see it. `in_effect`: all versions that are currently applied.
+    /// The migration as callers see it. `in_effect` holds all versions that are currently applied.
     fn describe(self, head: &Head, in_effect: &BTreeSet<u64>, version: u64, record: &Record) -> Migration {
         let Self { name, text, author, back, failed, .. } = self;
         let work = head.work.as_ref().filter(|work| work.version == version);
@@ -254,8 +254,8 @@ pub fn text(view: &View, actor: &Actor, version: u64) -> Result<String> {
     StoredMigration::find(view, service_of(actor)?, version).map(|(migration, _)| migration.text)
 }
 
-/// Begins a migration whose updates follow these rules. Returns the write and what the migration will do; `None`: it is
-/// already in effect.
+/// Begins a migration, whose updates are evaluated under `rules`. Returns the write and the planned changes. The write
+/// is `None` if the migration is already in effect.
 ///
 /// Errors: `InvalidArgument`; `PermissionDenied`; `NotFound` for a collection; `Refused` if another migration is in progress,
 /// or one that must precede it is missing, or if it differs from the version that was applied, or if its changes cannot be
@@ -373,7 +373,7 @@ fn execute_plan(
         }
         for draft in &drafts {
             batch.add(&draft.name, &draft.declaration(&context)?, true)?;
-            // This relies on the collection having no documents, so it is guarded by that.
+            // This is only correct while the collection is empty, so guard against concurrent inserts.
             if let Some(existing) = &draft.existing
                 && draft.affects_documents().unwrap_or(true)
             {
@@ -420,8 +420,8 @@ pub fn steer(view: &View, actor: &Actor, steer: Steer) -> Result<Write> {
     Ok(Write::guarded(vec![guard], vec![head.put(service)]))
 }
 
-/// A page of the migrations that a service has begun, in the order of their versions, beginning after `version`. Also returns
-/// whether there are more.
+/// A page of the migrations that a service has begun, in version order, starting after `version`. Also returns whether
+/// there are more.
 pub fn list(view: &View, actor: &Actor, version: u64) -> Result<(Vec<Migration>, bool)> {
     let service = service_of(actor)?;
     let (head, _) = read_head(view, service)?;

@@ -16,7 +16,7 @@ use crate::documents::{
     collection::{Collection, Renames},
 };
 
-/// The result of all changes.
+/// The result of applying all of a migration's changes.
 #[derive(Default)]
 pub(super) struct Plan {
     /// The changed collections, in the order in which they were first named.
@@ -67,8 +67,8 @@ impl Plan {
         Ok(self.drafts.len() - 1)
     }
 
-    /// The draft of a collection. Checks that it has the field that is changed, and those from which a new value is made.
-    /// Errors: also `Refused`.
+    /// The draft of a collection. Unless the migration is being undone, checks that `field` and the fields that `using`
+    /// refers to exist. Errors: those of opening the draft, and `Refused` for a missing field.
     fn checked_draft(
         &mut self,
         view: &View,

@@ -1,9 +1,9 @@
-//! Reads: documents by id, pages of those that a filter matches, their number, and the distinct values of a field. The query
-//! planner, the executor and cursor pagination are in [`crate::search`].
+//! Reads: get by id, paginated find, count, and the distinct values of a field. The query planner, the executor and
+//! cursor pagination are in [`crate::search`].
 //!
-//! How a search was executed (its index, how much it examined) is reported to the view by `View::searched`, and not returned.
-//! A handler that wants these statistics listens on its view. So no function in between has to pass them on, even if a search
-//! is restarted on another thread, or retried after a write conflict.
+//! A search's execution statistics (the index used, how much was examined) are reported to the view through
+//! `View::searched` instead of being returned. A handler that wants them listens on its view. That way no function in
+//! between has to pass them on, even if a search is restarted on another thread, or retried after a write conflict.
 
 pub(super) mod projection;
 pub mod query_shape;
@@ -53,7 +53,7 @@ use crate::{
 const MAX_DISTINCT: usize = 10_000;
 const MAX_DISTINCT_BYTES: usize = limits::PAGE_BYTES;
 
-/// A page of a query.
+/// A request for a page of query results.
 #[derive(Debug)]
 pub struct Search {
     actor: Actor,
@@ -74,7 +74,8 @@ pub struct Search {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Order {
     by: Vec<SortPath>,
-    /// Whether the caller specified an order. `by` is empty also for an explicit ascending order by id.
+    /// Whether the caller specified an order. `by` cannot show this, since it is also empty for an explicit ascending
+    /// order by id.
     is_explicit: bool,
 }
 
@@ -91,8 +92,8 @@ impl Order {
             }
             order.push(SortPath { path, descending: *descending });
         }
-        // Ids are unique, so whatever follows them does not matter; and documents with equal fields are in the order of their
-        // ids anyway.
+        // Ids are unique, so sort fields after the id have no effect. An ascending id can be dropped too, since ties
+        // are broken by id anyway.
         if let Some(position) = order.iter().position(|SortPath { path, .. }| *path == Path::Id) {
             let descending = order.get(position).is_some_and(|SortPath { descending, .. }| *descending);
             order.truncate(if descending { position + 1 } else { position });
@@ -104,13 +105,13 @@ impl Order {
         self.by.is_empty()
     }
 
-    /// The sort key of a document: that of each field, concatenated.
+    /// A document's sort key: the concatenated keys of the sort fields.
     fn sort_key(&self, document: &Document<'_>) -> Vec<u8> {
         self.by.iter().flat_map(|SortPath { path, descending }| key::sort_key(document, path, *descending)).collect()
     }
 
-    /// The order in the terms of an index, where `datetimes` are the fields that hold datetimes; `None` if no index can hold
-    /// one of the fields.
+    /// The order as index fields, where `datetimes` are the fields that hold datetimes; `None` if one of the fields
+    /// cannot be indexed.
     fn index_order(&self, datetimes: &[Vec<Segment>]) -> Option<Vec<By>> {
         let by = |SortPath { path, descending }: &SortPath| {
             Some(By { field: path.index_field(datetimes)?, descending: *descending })
@@ -152,13 +153,13 @@ pub fn search(actor: &Actor, collection: &str, query: &DocumentQuery) -> Result<
 }
 
 impl Search {
-    /// The revision at which the page must be read: that of the pages before it.
+    /// The revision at which the page must be read, which is that of the previous pages; `None` for the first page.
     pub fn revision(&self) -> Option<u64> {
         self.paging.revision()
     }
 
-    /// The page. Errors: `NotFound` for the collection; `PermissionDenied`; `InvalidArgument` for a cursor of another store;
-    /// `Refused` if more would have to be sorted than the limit allows.
+    /// Reads the page. Errors: `NotFound` for the collection; `PermissionDenied`; `InvalidArgument` for a cursor from
+    /// another store; `Refused` if the sort would exceed its memory limit.
     pub fn read(&self, view: &View) -> Result<FoundDocuments> {
         let collection = open_readable(view, &self.actor, &self.collection)?;
         self.paging.check(view)?;
@@ -179,15 +180,15 @@ impl Search {
     }
 }
 
-/// The fields of a collection's documents whose declared types JSON does not have, also in the documents of the relations that a
-/// find follows. Errors: `InvalidArgument`; `NotFound`; `PermissionDenied`.
+/// The fields of a collection whose declared type has no JSON equivalent, including those in the documents of the
+/// `related` relations. Errors: `InvalidArgument`; `NotFound`; `PermissionDenied`.
 pub fn typed_fields(view: &View, actor: &Actor, name: &str, related: &[String]) -> Result<Vec<TypedField>> {
     let collection = open_readable(view, actor, &actor.full_name(name)?)?;
     let related = Related::new(view, actor, &collection, related)?;
     Ok(collection.typed_fields().iter().cloned().chain(related.iter().flat_map(Related::typed_fields)).collect())
 }
 
-/// Like [`typed_fields`], within the values of a field.
+/// Like [`typed_fields`], but only those nested in `field`, with paths relative to it.
 pub fn typed_fields_within(view: &View, actor: &Actor, name: &str, field: &str) -> Result<Vec<TypedField>> {
     let path = path::segments("field", field)?;
     let within = |field: TypedField| path.iter().try_fold(field, |field, segment| field.within(segment.name()));
@@ -197,7 +198,7 @@ pub fn typed_fields_within(view: &View, actor: &Actor, name: &str, field: &str) 
 /// A collection that the actor may read. Errors: `NotFound`; `PermissionDenied`.
 pub(super) fn open_readable(view: &View, actor: &Actor, name: &str) -> Result<Arc<Collection>> {
     access::check(view, actor, name, Permission::Read)?;
-    Collection::shared(view, name)
+    Collection::cached(view, name)
 }
 
 /// The documents of a collection, as a query sees them.
@@ -208,7 +209,7 @@ pub(super) struct Documents<'s> {
     row_filter: Option<&'s Matcher>,
     order: &'s Order,
     projection: &'s Projection,
-    /// The text that is searched for, and the text index.
+    /// The `$text` query if the filter has one, and the collection's text index if there is one.
     text: Option<(&'s TextQuery, Option<&'s Index>)>,
     /// The text search hits to fetch first.
     window: Window,
@@ -322,8 +323,8 @@ impl<'s> Documents<'s> {
         })
     }
 
-    /// Calls `visit` with the first documents in MongoDB's order, if an index provides that order. Otherwise returns `None`
-    /// without calling it.
+    /// Calls `visit` with the first `count` documents in MongoDB's order, if an index provides that order. Otherwise
+    /// returns `None` without calling it.
     pub(super) fn visit_first(
         &self,
         view: &View,
@@ -334,9 +335,9 @@ impl<'s> Documents<'s> {
             return Ok(None);
         }
         self.with_plan(view, |plan, conjuncts, explanation| {
-            // Indexes order these differently.
-            let misplaced = vec![Value::Bool(false), Value::Bool(true), Value::Object("{}".into())];
-            if !matches!(plan, Plan::Ordered(path) if !path.may_end_with(view, conjuncts, misplaced.clone())?) {
+            // Indexes order booleans and objects differently from MongoDB.
+            let differently_ordered = vec![Value::Bool(false), Value::Bool(true), Value::Object("{}".into())];
+            if !matches!(plan, Plan::Ordered(path) if !path.may_end_with(view, conjuncts, differently_ordered.clone())?) {
                 return Ok(None);
             }
             let only_ids = Projection::parse(&[path::ID.into()], &[])?;
@@ -424,7 +425,8 @@ impl Searchable for Documents<'_> {
     }
 
     fn fields_for_filter<'i>(&'i self, view: &View, index: &'i SearchIndex) -> Option<Vec<&'i Field>> {
-        // Only the marks of the index show that no document has a list in it, and a transaction must not depend on them.
+        // Only the index's marks show that no document has a list in its fields, and a transaction must not depend on
+        // the marks.
         if view.is_uncommitted() { None } else { self.matcher.fields_in(index) }
     }
 
@@ -519,7 +521,8 @@ pub(super) fn visible_size(view: &View, collection: &Collection, row_filter: &Ro
     Ok(VisibleSize { documents: count, bytes })
 }
 
-/// The scope of the documents of a collection; `None` if the actor sees only its own. Errors: see [`count_documents`].
+/// The scope of a collection's documents; `None` if the actor sees only its own documents. Errors: see
+/// [`count_documents`].
 pub fn documents_of(view: &View, actor: &Actor, name: &str) -> Result<Option<ScopeId>> {
     let collection = open_readable(view, actor, &actor.full_name(name)?)?;
     let row_filter = row_level::row_filter(view, actor, &collection)?;
@@ -539,7 +542,7 @@ pub fn recheck_access(newest: &View, snapshot: &View, actor: &Actor, name: &str,
 /// Validates one page of documents, starting after the id `after`, against the schema of their collection. Returns the number
 /// examined, the violations, and the cursor for the next page, which is empty after the last.
 ///
-/// Errors: `NotFound` for the collection; `PermissionDenied` without the right to administer it.
+/// Errors: `NotFound` for the collection; `PermissionDenied` without admin permission on it.
 pub fn misfits(view: &View, actor: &Actor, name: &str, after: &str) -> Result<(u64, Vec<Misfit>, String)> {
     let (collection, _) = access::open_for(view, actor, &actor.full_name(name)?, Permission::Admin)?;
     let Some(schema) = collection.schema() else { return Ok((0, vec![], String::new())) };
@@ -560,7 +563,8 @@ pub fn misfits(view: &View, actor: &Actor, name: &str, after: &str) -> Result<(u
 /// The distinct values of a field in the documents that a filter matches, as JSON texts, in sort order. Each element of a
 /// list is a value of its own; documents without the field contribute none.
 ///
-/// Errors: `InvalidArgument`; `NotFound` for the collection; `PermissionDenied`; `Refused` if they are too many.
+/// Errors: `InvalidArgument`; `NotFound` for the collection; `PermissionDenied`; `Refused` if there are too many
+/// values.
 pub fn distinct_values(view: &View, actor: &Actor, name: &str, field: &str, filter: &str) -> Result<Vec<String>> {
     let matcher = Matcher::parse(filter)?;
     let path = path::parse("field", field)?;

@@ -19,15 +19,15 @@ const MAX_FIELDS: usize = 256;
 /// A parsed projection. Without fields, the whole document is included.
 #[derive(Clone, Debug, Default)]
 pub(in crate::documents) struct Projection {
-    /// Whether `paths` are the only fields that are included, or those that are left out.
+    /// Whether `paths` lists the fields to include (true) or to exclude (false).
     include: bool,
     paths: Vec<Vec<Segment>>,
     without_id: bool,
 }
 
 impl Projection {
-    /// Parses a projection. `include`: only these fields are included, and the id; `exclude`: these are left out. Both can be
-    /// combined only to leave out `_id`. Errors: `InvalidArgument`.
+    /// Parses a projection. With `include`, only those fields and the id are returned; with `exclude`, those fields are
+    /// left out. The two can be combined only to exclude `_id`. Errors: `InvalidArgument`.
     pub(in crate::documents) fn parse(include: &[String], exclude: &[String]) -> Result<Self> {
         let mut projection = Self { include: !include.is_empty(), ..Self::default() };
         for (location, names) in [("projection.include", include), ("projection.exclude", exclude)] {
@@ -94,7 +94,7 @@ impl Projection {
         output
     }
 
-    /// The included part of a value; `subpaths` are the rest of the paths that lead into it.
+    /// The included part of a value. `subpaths` are the remainders of the paths that lead into it.
     fn project_value(&self, text: &str, subpaths: &[&[Segment]]) -> Option<String> {
         if subpaths.iter().any(|path| path.is_empty()) || subpaths.is_empty() {
             // The value itself is named, or neither it nor anything in it is.

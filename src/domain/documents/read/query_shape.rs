@@ -1,8 +1,8 @@
-//! Shapes of queries, which are the same for all queries that differ only in their values; and the index that would serve
-//! them.
+//! Query shapes, which are the same for all queries that differ only in their values, and index suggestions for
+//! queries.
 //!
-//! The shape of a filter is its text with a question mark for every value. Patterns and the lengths of lists are left out,
-//! too, since they may reveal as much about a person as a name. Fields are sorted, and equal conditions appear once, so that
+//! The shape of a filter is its text with a question mark for every value. Regex patterns and list lengths are left out
+//! too, since they can be as sensitive as the values. Fields are sorted, and duplicate conditions appear once, so that
 //! a query has the same shape however it was written.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,7 +60,7 @@ fn write_object<'m>(
     into.push_str(if separator == '{' { "{}" } else { "}" });
 }
 
-/// Writes the shape of a filter, in which operators may combine others.
+/// Writes the shape of a filter, recursing into logical operators.
 fn filter_shape(text: &str, into: &mut String) {
     write_object(members(text), into, |name, value, into| match name {
         name if LOGICAL_OPERATORS.contains(&name) => {
@@ -102,8 +102,8 @@ fn condition_shape(text: &str, into: &mut String) {
     });
 }
 
-/// The fields of the index that would serve a query best: first those that must be equal to a value, then those of the sort
-/// order, or else one with bounds. Empty if no index would serve it.
+/// The fields of the index that would serve a query best: first the fields with equality conditions, then the sort
+/// fields, or else one field with a range condition. Empty if no index would serve the query.
 pub fn suggested_index(filter: &str, sort: &[SortField]) -> Vec<SortField> {
     let Ok(matcher) = Matcher::parse(filter) else { return vec![] };
     if matcher.text().is_some() {

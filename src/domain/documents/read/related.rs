@@ -1,8 +1,10 @@
-//! Joins along references: returns related documents with those that a query finds, which saves a call for each.
+//! Joins along references: returns related documents together with each query result, which saves a request per
+//! document.
 //!
-//! A field that refers to documents adds the documents that it names; `collection.field` adds those that refer to the found
-//! document by that field. They are in the member `_related`, under the name by which they were requested. They count towards
-//! the size of the document, so a page ends before the first one that does not fit with its related documents.
+//! Naming a reference field adds the documents that it refers to; naming `collection.field` adds the documents that
+//! refer to the result through that field. They are returned in the member `_related`, under the name by which they
+//! were requested. They count towards the result's size, so a page ends before the first result that does not fit
+//! together with its related documents.
 
 use std::{borrow::Cow, collections::BTreeSet};
 
@@ -84,7 +86,7 @@ fn resolve_join<'n>(view: &View, actor: &Actor, collection: &Collection, name: &
         let row_filter = row_level::row_filter(view, actor, &other)?;
         return Ok(Join { name, other, row_filter, relation, is_reverse: true });
     }
-    // A caller who may not read a collection is not told whether it exists.
+    // Do not reveal whether a collection exists to a caller who may not read it.
     let mut parts = name.split('.');
     let first = parts.next().unwrap_or_default();
     let second = parts.next();
@@ -226,8 +228,8 @@ pub(in crate::documents) fn check_count(names: &[String]) -> Result<()> {
     crate::check::check_count("related", names.len(), MAX_RELATIONS)
 }
 
-/// Checks access again before a response is sent: the actor must still be allowed to see the related documents, which are
-/// shown as of an older state. Relations that no longer exist are skipped. Errors: `PermissionDenied`.
+/// Checks access again before a response is sent: the actor must still be allowed to see the related documents, which
+/// were read from the older `snapshot`. Relations that no longer exist are skipped. Errors: `PermissionDenied`.
 pub(in crate::documents) fn recheck_access(
     newest: &View,
     snapshot: &View,

@@ -27,7 +27,7 @@ const VISIT_BATCH: usize = limits::SORT_BYTES / (2 * limits::KEY_BYTES);
 /// The range of hits that a page needs if the rest of the filter rejects none.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Window {
-    /// How many documents the page shows or skips.
+    /// How many documents the page returns or skips.
     size: usize,
     /// The last document of the previous page.
     after: Option<Bytes>,
@@ -38,7 +38,8 @@ impl Window {
     pub(super) fn new(limit: Option<u32>, offset: u64, cursor: &str, fingerprint: u64, sorted: bool) -> Result<Self> {
         let offset = usize::try_from(offset).unwrap_or(usize::MAX);
         let after = Cursor::parse(cursor, fingerprint)?.map(|cursor| cursor.position);
-        // The cursor of a sorted query holds more than a key. But then all documents are needed anyway.
+        // The cursor of a sorted query is not a plain key. Ignoring it costs nothing, since a sort reads all hits
+        // anyway.
         Ok(Self {
             size: page_limit(limit.unwrap_or_default())?.saturating_add(offset),
             after: after.filter(|_| !sorted),
@@ -52,7 +53,7 @@ impl Window {
     }
 }
 
-/// A text index, and what it has found.
+/// A text index, and the result of searching it.
 struct TextResult<'s> {
     index: &'s Index,
     ranking: Ranking,
@@ -75,7 +76,7 @@ impl TextResult<'_> {
 }
 
 impl Documents<'_> {
-    /// What the text index finds for `$text`; `None` if the query has none.
+    /// Searches the text index for `$text`; `None` if the query has no `$text`.
     ///
     /// Errors: `Refused` if there is no such index; see [`Index::search`].
     fn search_text(&self, view: &View) -> Result<Option<TextResult<'_>>> {
@@ -89,11 +90,11 @@ impl Documents<'_> {
         Ok(Some(TextResult { index, ranking }))
     }
 
-    /// A page of a query with `$text`; `None` if it has none.
+    /// A page of a `$text` query; `None` if the query has no `$text`.
     pub(super) fn page_by_text(&self, view: &View, paging: &Paging) -> Result<Option<ResultPage<Document>>> {
         let Some(result) = self.search_text(view)? else { return Ok(None) };
         let ranked = !self.order.is_explicit;
-        // Documents that are sorted by their fields must all be read.
+        // A sort by fields has to read all hits.
         let mut limit = self.order.is_empty().then_some(self.window.initial_limit());
         loop {
             let range = HitRange { ranked, after: self.window.after.as_ref(), limit };
@@ -101,7 +102,7 @@ impl Documents<'_> {
             let plan = result.plan(&hits, ranked);
             let mut found = self.run(view, paging, result.explanation(&plan), &plan)?;
             let is_exhausted = limit.is_none_or(|limit| hits.len() < limit);
-            // A page that ended before the last of these documents would be the same with more of them.
+            // If the page filled up before the last hit, fetching more hits would not change it.
             if is_exhausted || !found.next_cursor.is_empty() || paging.has_zero_limit() {
                 attach_scores(&mut found.items, &hits);
                 return Ok(Some(found));

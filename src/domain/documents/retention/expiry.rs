@@ -1,15 +1,15 @@
 //! Finds and deletes documents whose retention period, set by their collection's policy, has passed.
 //!
-//! A *part* of a collection is searched in one view, its documents are archived if the policy requires it, and then they are
-//! deleted. Each deleted document is guarded, including those that are deleted by cascade because they refer to it. So exactly
-//! what was archived is deleted.
+//! A collection is scanned in *parts*. Each part is scanned in one view, its expired documents are archived if the
+//! policy requires it, and then they are deleted. Every deleted document is guarded, including those that the deletion
+//! cascades to. So exactly what was archived is deleted.
 //!
-//! If the deletion cascades, the referring collections must not have been written to at all since the view on which the deletion
-//! was decided. Otherwise a document that has just gained a reference to a deleted one would be deleted without being archived.
-//! The fewer documents are deleted at once, the shorter this window is.
+//! If the deletion cascades, the referring collections must not have been written at all since the view on which the
+//! deletion was computed. Otherwise a document that has just gained a reference to a deleted one would be deleted
+//! without being archived. Smaller batches keep this window short.
 //!
-//! There is no index by age, since every write would pay for it. Instead, each part reports the earliest time at which anything
-//! in it can expire, so that it need not be searched until then.
+//! There is no index by age, since every write would pay for it. Instead, each part reports the earliest time at which
+//! anything in it can expire, so that it need not be scanned again until then.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -36,31 +36,32 @@ use crate::{
     query::value::Value,
 };
 
-/// Documents that are read at once.
+/// Number of documents that are read at once.
 const PAGE_SIZE: usize = 64;
-/// A part ends after this many documents, after [`MAX_EXPIRED`] expired ones, or after [`MAX_EXPIRED_BYTES`] of these.
+/// A part ends after this many documents, after [`MAX_EXPIRED`] expired ones, or after [`MAX_EXPIRED_BYTES`] of expired
+/// ones.
 pub const MAX_SCANNED: usize = 2_048;
 const MAX_EXPIRED: usize = 1_000;
 const MAX_EXPIRED_BYTES: usize = 8 << 20;
-/// Maximum number of documents that one transaction deletes, and the bytes after which it takes no more.
+/// Maximum number of documents that one transaction deletes. A batch also ends once it reaches `MAX_BATCH_BYTES`.
 pub const MAX_BATCH: usize = 250;
 const MAX_BATCH_BYTES: usize = 8 << 20;
 /// Maximum bytes of documents that the deletion of one document may cascade to.
 const MAX_CASCADE_BYTES: usize = 48 << 20;
 const _: () = assert!(MAX_BATCH_BYTES + MAX_CASCADE_BYTES < REPLACED_BYTES);
-/// Smaller numbers are not taken for timestamps: they may be years (2026) or days (20260131). As seconds since 1970 they
-/// would be in 1970 to 1973.
+/// Smaller numbers are not treated as timestamps: they may be years (2026) or dates (20260131). As seconds since 1970
+/// they would fall in 1970 to 1973.
 const MIN_TIMESTAMP: u64 = 100_000_000;
 /// Timestamps below this are in seconds since 1970 (up to the year 5138), others in milliseconds (from 1973 on).
 const MAX_TIMESTAMP_SECONDS: u64 = 100_000_000_000;
-/// Numbers in this range are not taken for timestamps: 202601312359 is a minute of 2026, not a millisecond of 1976.
+/// Numbers in this range are not treated as timestamps: 202601312359 is a minute of 2026, not a millisecond of 1976.
 const COMPACT_DATETIMES: Range<u64> = 190_000_000_000..220_000_000_000;
 
-/// An expired document, and what is deleted with it.
+/// An expired document, and the documents that its deletion cascades to.
 #[derive(Clone, Debug)]
 pub struct ExpiredDocument {
     key: Key,
-    /// All documents that are deleted, by their keys. The expired one is among them.
+    /// All documents to delete, by key, including the expired one.
     pub going: BTreeMap<Key, DocumentToDelete>,
     /// The total size of the deleted documents, in bytes.
     pub bytes: usize,
@@ -90,7 +91,7 @@ pub struct DocumentToDelete {
     pub json: String,
 }
 
-/// The result of searching a part of a collection.
+/// The result of scanning a part of a collection.
 #[derive(Clone, Debug, Default)]
 pub struct ScanResult {
     /// Expired documents that can be deleted.
@@ -99,18 +100,18 @@ pub struct ScanResult {
     pub held: u64,
     /// Why the last of the [`held`](Self::held) documents cannot be deleted.
     pub held_by: String,
-    /// Documents without a date.
+    /// The number of documents without a date.
     pub undated: u64,
-    /// Documents that were examined.
+    /// The number of documents that were examined.
     pub looked: usize,
     /// Nothing in this part expires before this time, in milliseconds since 1970.
     pub quiet_until_ms: u64,
-    /// The id after which the next part begins; `None`: this was the last part.
+    /// The id after which the next part begins; `None` if this was the last part.
     pub behind: Option<Bytes>,
 }
 
-/// The date of a document, from the field that the policy names, in milliseconds since 1970. Of several dates the latest
-/// counts. `None`: it has none, or something that is not a date.
+/// A document's date, from the field that the policy names, in milliseconds since 1970. If there are several dates, the
+/// latest is used. `None` if a value is missing or is not a date.
 fn document_date_ms(path: &Path, decoded: &DecodedDocument, record: &Record) -> Option<u64> {
     let document = decoded.document(record);
     let mut latest: Option<u64> = None;
@@ -124,7 +125,7 @@ fn document_date_ms(path: &Path, decoded: &DecodedDocument, record: &Record) -> 
     latest
 }
 
-/// A date in milliseconds since 1970. Ambiguous values are not taken for dates, since a wrong deletion cannot be undone.
+/// Parses a date into milliseconds since 1970. Ambiguous values are rejected, since a wrong deletion cannot be undone.
 fn time_ms(value: &Value<'_>) -> Option<u64> {
     match value {
         Value::Number(number) => {
@@ -151,8 +152,8 @@ fn time_ms(value: &Value<'_>) -> Option<u64> {
     }
 }
 
-/// What is needed to examine the documents of a collection; `collections`: the collections that refer to it, directly or
-/// through others.
+/// Examines the expired documents of a collection. `collections` holds that collection and all that refer to it,
+/// directly or transitively; it is empty if none of them has references.
 struct Scanner<'v> {
     view: &'v View,
     collections: BTreeMap<u32, Collection>,
@@ -160,7 +161,7 @@ struct Scanner<'v> {
 }
 
 impl Scanner<'_> {
-    /// An expired document with all that is deleted with it; or the reason why it cannot be deleted.
+    /// An expired document with everything that its deletion cascades to, or the reason why it cannot be deleted.
     fn expired_document(
         &self,
         collection: &Collection,
@@ -214,7 +215,7 @@ pub fn scan(
     scan_by_ages(view, policy, after, until, &Ages::at(now_ms))
 }
 
-/// As [`scan`], but it also finds documents whose time of insertion is in the future.
+/// Like [`scan`], but also finds expired documents whose recorded insertion time is in the future.
 pub fn scan_by_ages(
     view: &View,
     policy: &Policy,
@@ -280,18 +281,19 @@ pub fn scan_by_ages(
 
 /// A deletion of expired documents.
 pub struct Deletion {
-    /// Deletes the documents that have not changed since they were found; `None`: there are none.
+    /// Deletes the documents that have not changed since they were found; `None` if there are none.
     pub write: Option<Write>,
-    /// How many of the given documents were handled, counted from the first.
+    /// How many of the given documents were processed, counted from the first.
     pub taken: usize,
-    /// How many documents are deleted, including those that refer to others.
+    /// How many documents are deleted, including cascades.
     pub deleted: u64,
     /// Why a document cannot be deleted; empty if there is no such document.
     pub held_by: String,
 }
 
-/// Deletes expired documents, beginning with the first: at most `limit`, and no more than fit in one transaction. Documents
-/// that have changed since they were found stay. `None`: the collection has another policy now.
+/// Deletes expired documents, beginning with the first: at most `limit`, and no more than fit in one transaction.
+/// Documents that have changed since they were found are skipped. `None` if the collection is gone, or its policy has
+/// changed.
 pub fn delete(view: &View, policy: &Policy, due: &[ExpiredDocument], mut limit: usize) -> Result<Option<Deletion>> {
     let name = &policy.retained.collection;
     let Some(collection) = Collection::find(view, name)? else { return Ok(None) };
@@ -304,8 +306,8 @@ pub fn delete(view: &View, policy: &Policy, due: &[ExpiredDocument], mut limit: 
     loop {
         let batch = select_batch(&scanner, &collection, due, limit)?;
         match batch.write(view, &current, &collection, &scanner) {
-            // Together they may affect too many others, or one of them cannot be deleted while the rest can. So fewer are
-            // tried.
+            // The batch as a whole may cascade to too many documents, or just one of its documents may be undeletable.
+            // Retry with half the batch.
             Err(Error::Refused(_) | Error::InvalidArgument { .. }) if batch.roots.len() > 1 => {
                 limit = batch.roots.len() / 2;
             }

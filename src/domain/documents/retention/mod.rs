@@ -1,13 +1,15 @@
 //! Retention policies: how long the documents of a collection are kept.
 //!
-//! The policy of a collection is a record of its own, which is deleted with the collection. It also counts what happened to
-//! the documents, and these counts are updated by the transactions that delete documents. So they are exact, even if the
-//! leader changes; and since each deletion is guarded by this record, none that was computed under an old policy is applied.
+//! A collection's policy is a separate record, which is deleted with the collection. It also holds counters, such as
+//! the number of deleted and archived documents, which are updated by the transactions that delete documents. So the
+//! counters are exact, even across leader changes. Each deletion is guarded by this record, so a deletion computed
+//! under an old policy is never applied.
 //!
-//! [`expiry`] finds and deletes expired documents. When that happens, and how they are archived before, is up to `backup`.
+//! [`expiry`] finds and deletes expired documents. `backup` decides when that happens, and archives the documents
+//! first.
 //!
-//! *Why not the core's expiry*, as for a time to live: that counts from the last write, cannot wait for an archive, and would
-//! have to be written into every document again when the policy changes.
+//! Unlike a time to live, retention does not use the core's expiry: that counts from the last write, cannot wait for an
+//! archive, and would have to be rewritten in every document when the policy changes.
 
 pub mod expiry;
 
@@ -49,7 +51,7 @@ const AFTER_MAX_MS: u64 = 3_155_760_000_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct StoredPolicy {
     after_ms: u64,
-    /// The field with the date from which the time counts; empty: the time at which the document was inserted.
+    /// The date field from which a document's age is measured; empty to use its insertion time.
     field: String,
     archive: bool,
     deleted: u64,
@@ -63,7 +65,7 @@ struct StoredPolicy {
 /// The policy of a collection, as of one view.
 #[derive(Clone, Debug)]
 pub struct Policy {
-    /// The policy, and the counts of what happened to the documents.
+    /// The policy and its counters.
     pub retained: RetentionStatus,
     /// The revision at which it was last written.
     revision: u64,
@@ -83,12 +85,12 @@ fn decode_policy(view: &View, collection: &str, record: &Record) -> Result<Polic
     Ok(Policy { retained, revision: record.mod_revision })
 }
 
-/// The policy of a collection (by its full name); `None`: its documents are kept forever.
+/// The policy of a collection (by its full name); `None` if its documents are kept forever.
 pub fn find(view: &View, collection: &str) -> Result<Option<Policy>> {
     view.record(&key(collection))?.map(|record| decode_policy(view, collection, &record)).transpose()
 }
 
-/// How long the documents of a collection are kept, in milliseconds; 0: forever.
+/// How long the documents of a collection are kept, in milliseconds; 0 means forever.
 pub(super) fn retention_ms(view: &View, collection: &str) -> Result<u64> {
     Ok(find(view, collection)?.map_or(0, |policy| policy.retained.retention.after_ms))
 }
@@ -107,8 +109,8 @@ pub fn all(view: &View) -> Result<Vec<Policy>> {
     }
 }
 
-/// For an erasure: clears the examples of held documents (`held_by`), which may have been deleted since. The next pass finds
-/// others.
+/// An erasure step that clears the examples of held documents (`held_by`), since these documents may have been deleted.
+/// The next retention pass finds new examples.
 pub(crate) fn erase_examples(view: &View, _: &Erasure) -> Result<Progress> {
     let mut guards = Vec::new();
     let mut operations = Vec::new();
@@ -158,8 +160,8 @@ impl Policy {
     }
 }
 
-/// Opens a collection whose policy the actor may change, because it administers the collection. Also returns the guards on
-/// that.
+/// Opens a collection on which the actor has admin permission, as changing its policy requires. Also returns the guards
+/// on the collection and the grant.
 fn open_as_admin(view: &View, actor: &Actor, name: &str) -> Result<(Collection, Vec<Compare>)> {
     let (found, grant_guard) = access::open_for(view, actor, &actor.full_name(name)?, Permission::Admin)?;
     let mut guards = vec![found.guard()];
@@ -224,7 +226,7 @@ pub fn clear(view: &View, actor: &Actor, name: &str) -> Result<Write> {
     Ok(Write::guarded(guards, vec![Operation::Delete { key: key(collection.name()) }]))
 }
 
-/// The policy of a collection, and what happened to its documents. Errors: see [`clear`].
+/// A collection's policy and its counters. Errors: see [`clear`].
 pub fn show(view: &View, actor: &Actor, name: &str) -> Result<RetentionStatus> {
     let (collection, _) = access::open_for(view, actor, &actor.full_name(name)?, Permission::Read)?;
     let RetentionStatus { collection: name, retention, .. } = match find(view, collection.name())? {

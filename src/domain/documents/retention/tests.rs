@@ -151,7 +151,7 @@ fn deletions_update_the_counts_of_the_policy() {
     assert_eq!((after.retained.deleted, after.retained.archived), (599, 599));
     // Deleting the same documents again has no effect.
     assert!(expiry::delete(&pairs.view(9), &policy, &part.due, expiry::MAX_BATCH).unwrap().unwrap().write.is_none());
-    // Nothing is deleted that was found by another policy.
+    // Documents that were found under a different policy are not deleted.
     let other = keep(&mut pairs, "at", false);
     assert!(scan(&pairs.view(9), &policy, b"", None, NOW_MS).unwrap().is_none());
     assert!(expiry::delete(&pairs.view(9), &policy, &part.due, expiry::MAX_BATCH).unwrap().is_none());

@@ -1,5 +1,5 @@
-//! Cache of parsed schemas and migration steps, keyed by their JSON. Each write and read of a document needs those of its
-//! collection, and parsing them is slow.
+//! Cache of parsed schemas and migration steps, keyed by their JSON. Every document read and write needs its
+//! collection's schema and steps, and parsing them is slow.
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +19,7 @@ impl<T> ParseCache<T> {
         Self(Mutex::new(BTreeMap::new()))
     }
 
-    /// The cached value for a text, or else what `parse` makes of it. Errors: those of `parse`.
+    /// The cached value for a text, calling `parse` on a miss. Errors: those of `parse`.
     pub(in crate::documents) fn get_or_parse(
         &self,
         text: &str,

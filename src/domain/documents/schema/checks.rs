@@ -8,9 +8,9 @@
 //! A path through a list has several values, and the comparison must hold for all of them. Two paths through the same list
 //! are compared element by element; otherwise each value of one side is compared with each value of the other.
 //!
-//! Any other expression is refused when it is declared ([`Check::check_consistent`]). But a schema that is already stored
-//! must always be readable. If it contains something else, its parts are taken for the names of fields. No document has such
-//! fields, so the check always holds.
+//! Any other expression is refused when it is declared ([`Check::check_consistent`]). But a schema that is already
+//! stored must always be readable, so the two sides of any other stored expression are treated as field names. No
+//! document has such fields, so the check always holds.
 
 use std::{
     borrow::Cow,
@@ -57,8 +57,8 @@ const OPERATOR_CHARS: [char; 4] = ['<', '>', '=', '!'];
 const EXPECTED_COMPARISON: &str = "must be a field, one of <= >= != < > =, and a field or a constant: starts_at <= ends_at, age >= \
                     18, state != 'closed', at >= 2026-01-01; write several conditions as several checks, and anything \
                     else as a `filter`";
-/// Words that are not taken for names of fields, unless such a field is declared: they show that somebody wrote SQL, for
-/// instance.
+/// Words that are not accepted in a field name unless such a field is declared, since they suggest an expression in SQL
+/// or a similar language.
 const RESERVED_WORDS: [&str; 14] = [
     "and",
     "or",
@@ -101,7 +101,8 @@ enum Operand {
 type Fields = BTreeMap<String, FieldRules>;
 
 impl Check {
-    /// Parses the check at index `position` of a schema with these fields. `filter_json`: its filter, as it was declared.
+    /// Parses the check at index `position` of a schema with these fields. `filter_json` is its filter as it was
+    /// declared.
     ///
     /// Errors: `InvalidArgument`.
     pub(super) fn new(position: usize, declaration: &Rule, filter_json: &str, fields: &Fields) -> Result<Self> {
@@ -131,7 +132,7 @@ impl Check {
         }
     }
 
-    /// Checks that documents with this schema can have the fields that it names, and that its constants suit them. Errors:
+    /// Checks that the schema allows the fields that the check names, and that its constants match their types. Errors:
     /// `InvalidArgument`.
     pub(super) fn check_consistent(&self, position: usize, schema: &Schema) -> Result<()> {
         let location = format!("schema.checks[{position}]");
@@ -214,7 +215,7 @@ fn comparison_holds(left: &Operand, operator: Operator, right: &Operand, documen
     })
 }
 
-/// The values that are neither missing nor null; with `is_datetime`, in their normal spelling.
+/// The values that are neither missing nor null; with `is_datetime`, in their normal form.
 fn comparable_values(values: Vec<Option<Value<'_>>>, is_datetime: bool) -> Vec<Value<'_>> {
     let present = values.into_iter().flatten().filter(|value| !matches!(value, Value::Null));
     present.map(|value| if is_datetime { datetime::normalized(value) } else { value }).collect()
@@ -236,7 +237,8 @@ fn holds_for_all_pairs(left: &[Value<'_>], operator: Operator, right: &[Value<'_
     if !right.iter().all(|bound| all_satisfy(std::slice::from_ref(first), bound)) {
         return false;
     }
-    // So all bounds have one type, and a value that satisfies the tightest satisfies them all.
+    // All bounds are comparable with `first`, so they have one type, and a value that satisfies the tightest satisfies
+    // them all.
     let tightest = match operator {
         Operator::Gt | Operator::Gte => right.iter().max_by(|one, other| compare::order(one, other)),
         _ => right.iter().min_by(|one, other| compare::order(one, other)),

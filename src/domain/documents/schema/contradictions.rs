@@ -129,7 +129,7 @@ fn inapplicable_rule(rules: &FieldRules) -> Option<Contradiction> {
         })
 }
 
-/// Upper and lower bounds that leave no value between them.
+/// Finds upper and lower bounds that leave no value between them.
 fn empty_range(rules: &FieldRules, field: &Field) -> Option<Contradiction> {
     let (upper, lower): (Vec<&Bound>, Vec<&Bound>) = field.bounds().iter().partition(|bound| bound.is_upper);
     let is_empty_range = |upper: &Bound, lower: &Bound| match upper.number.cmp(&lower.number) {
@@ -145,7 +145,7 @@ fn empty_range(rules: &FieldRules, field: &Field) -> Option<Contradiction> {
     Some((name, "allows no value together with the lower bound".into()))
 }
 
-/// A default, or values of an `enum`, that the other rules refuse.
+/// Finds a default or an `enum` value that the field's other rules refuse.
 fn invalid_listed_value(rules: &FieldRules, field: &Field) -> Option<Contradiction> {
     let violation = |text: &str| {
         let value = value::read(text).ok().filter(|value| !value.is_null())?;

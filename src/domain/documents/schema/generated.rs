@@ -1,4 +1,5 @@
-//! The defaults `now` and `random`. Time and randomness come with the call, so the layer stays a pure function.
+//! The generated defaults `now` and `random`. Time and randomness are inputs of the request, so this layer stays
+//! deterministic.
 
 use meshstore_api::{
     Error, Result,
@@ -16,7 +17,7 @@ const DATE_BYTES: usize = 10;
 const VERSION_MASK: u128 = 0xF000_C000 << 48;
 const VERSION_4: u128 = 0x4000_8000 << 48;
 
-/// The time of a call, and a random number that is never revealed to callers.
+/// The time of a request, and a random number that is never revealed to callers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::documents) struct Stamp {
     pub(in crate::documents) wall_ms: u64,
@@ -24,12 +25,12 @@ pub(in crate::documents) struct Stamp {
 }
 
 impl Stamp {
-    /// Errors: `Refused` if the call has none.
+    /// Unwraps a request's stamp. Errors: `Refused` if the request has none.
     pub(in crate::documents) fn required(stamp: Option<Self>) -> Result<Self> {
         stamp.ok_or_else(|| Error::Refused("the defaults now and random need an actor that is stamped".into()))
     }
 
-    /// The value for a date or a datetime.
+    /// The value of the default `now` for a date or datetime field.
     pub(in crate::documents) fn now(self, kind: FieldType) -> Value {
         let mut text = datetime::from_unix_ms(self.wall_ms.cast_signed()).unwrap_or_default();
         if kind == FieldType::Date {

@@ -1,11 +1,11 @@
 //! Schemas: the rules that the documents of a collection must meet.
 //!
-//! A [schema](meshstore_api::model::schema) is stored in the record of its collection as it was declared, and applies to what is
-//! written from then on: every write of a document is guarded by that record.
+//! A [schema](meshstore_api::model::schema) is stored in its collection's record as it was declared, and applies to all
+//! later writes: every document write is guarded by that record.
 //!
-//! The rules of fields become JSON Schemas ([`rules`]), and those of whole documents [`checks`]. Unique fields are
-//! unique indexes, and foreign keys are references of the core ([`relation`]). The core enforces both when it applies a
-//! transaction, so they also hold under concurrent writes.
+//! Field rules are compiled to JSON Schemas ([`rules`]), and rules on whole documents to [`checks`]. Unique fields
+//! become unique indexes, and foreign keys become references in the core ([`relation`]). The core enforces both when it
+//! applies a transaction, so they also hold under concurrent writes.
 
 pub(super) mod cache;
 mod checks;
@@ -58,7 +58,7 @@ const UNIQUE_INDEX_PREFIX: &str = "unique_";
 #[derive(Debug)]
 pub(super) struct Schema {
     declared: CollectionSchema,
-    /// As it was declared: JSON.
+    /// The JSON as it was declared.
     text: String,
     fields: Vec<Field>,
     checks: Vec<Check>,
@@ -89,7 +89,7 @@ pub(super) struct ReferenceField<'s> {
     pub(super) on_delete: OnDelete,
 }
 
-/// A new document with the default values of its schema.
+/// A new document with its schema's defaults filled in.
 pub(super) struct DocumentWithDefaults {
     pub(super) text: String,
     /// The value of the primary key; `None` if the schema has none.
@@ -210,8 +210,8 @@ impl Schema {
         })
     }
 
-    /// Adds the default values to a new document. A null stays, unless its field must have a value.
-    /// `generated_id` distinguishes it from the other documents of its call. Errors:
+    /// Adds the default values to a new document. An explicit null is kept, unless the field is required or is the
+    /// primary key. `generated_id` makes random defaults differ between the documents of one request. Errors:
     /// `InvalidArgument` if the primary key has no usable value.
     pub(super) fn apply_defaults(
         &self,
@@ -284,7 +284,7 @@ impl Schema {
         {
             return violation(other, "is not a field of the collection".into());
         }
-        // The text is split into its members once, and not for each field.
+        // Split the text into its members once, instead of once per field.
         let has_number_rules = self.fields.iter().any(Field::has_number_rules);
         let members = if has_number_rules { Tree::members(document.text).unwrap_or_default() } else { vec![] };
         let members = members.into_iter().collect();
@@ -343,7 +343,7 @@ impl Schema {
         for (relation, ReferenceField { on_delete, .. }) in relations.iter().zip(self.references()) {
             for id in rules::find(document, &relation.field).into_iter().flat_map(ids) {
                 let key = ScopeId::new(keyspace::DOCUMENTS, relation.scope).key(id.as_bytes());
-                // Of several fields that refer to the same document the strictest counts.
+                // If several fields refer to the same document, the strictest mode wins.
                 let (mode, _) = found.entry(key).or_insert((on_delete, relation));
                 *mode = strictest([*mode, on_delete]).unwrap_or(on_delete);
             }
@@ -360,8 +360,8 @@ impl Schema {
     }
 }
 
-/// The error for a document that breaks a rule. `migration`: the rule is not one of the current schema, but of the one that
-/// this migration introduces.
+/// The error for a document that breaks a rule. `migration` is set if the rule belongs to the schema that this
+/// migration introduces, and not to the current one.
 pub(super) fn violation_error(collection: &str, Misfit { id, field, rule }: Misfit, migration: Option<u64>) -> Error {
     let location = if field.is_empty() { "document".into() } else { format!("document.{field}") };
     let migration_note =
@@ -369,8 +369,8 @@ pub(super) fn violation_error(collection: &str, Misfit { id, field, rule }: Misf
     Error::invalid(location, "", format!("{rule} (in document {id} of {collection}{migration_note})"))
 }
 
-/// The references of a document while its collection is migrated: those before and those after. Where the two differ, the
-/// reference restricts: the document that it names cannot be deleted until the migration has ended.
+/// A document's references during a migration: the union of those before and after it. Where the two differ, the
+/// reference is restricting, so that its target cannot be deleted until the migration has ended.
 pub(super) fn merge_links(before: Vec<Link>, after: Vec<Link>) -> Vec<Link> {
     let mut all: BTreeMap<Key, Link> = BTreeMap::new();
     let is_among = |one: &Link, others: &[Link]| others.iter().any(|other| other.reference == one.reference);

@@ -14,8 +14,8 @@ use super::super::{
     json::tree::Tree,
 };
 
-/// Bounds that exclude their own number. The validator does not get them: it would also exclude numbers that are merely
-/// close.
+/// The exclusive bounds. They are not passed to the validator, whose rounding would also exclude numbers that are
+/// merely close to the bound.
 const EXCLUSIVE: [&str; 2] = ["exclusiveMinimum", "exclusiveMaximum"];
 
 /// The rules of a schema whose verdict depends on all digits of a number: `integer`, bounds, `enum` and `const`.
@@ -23,7 +23,7 @@ const EXCLUSIVE: [&str; 2] = ["exclusiveMinimum", "exclusiveMaximum"];
 pub(super) struct NumberRules {
     integer_only: bool,
     bounds: Vec<Bound>,
-    /// The allowed values; empty: any.
+    /// The allowed values; empty if any value is allowed.
     values: Vec<Value<'static>>,
     items: Option<Box<NumberRules>>,
     members: Vec<(Vec<Segment>, NumberRules)>,
@@ -32,7 +32,7 @@ pub(super) struct NumberRules {
 /// A rule that a value breaks.
 pub(super) struct Violation {
     pub(super) rule: String,
-    /// Where in the value, like `/2/price`; empty for the value itself.
+    /// The location within the value, like `/2/price`; empty for the value itself.
     pub(super) location: String,
 }
 

@@ -1,12 +1,13 @@
 //! References between documents: foreign keys, with `onDelete` restrict, cascade or set null.
 //!
-//! They are references of the core, which makes sure that the referenced document exists. It refuses to delete that document
-//! (*restrict*), or deletes those that refer to it as well (*cascade*). *Set null* is done here: the transaction that deletes
-//! a document also rewrites those that refer to it. To the core such a reference restricts, so if another document comes to
-//! refer to the deleted one in the meantime, the deletion is refused.
+//! They are implemented as references in the core, which ensures that the referenced document exists. It refuses to
+//! delete that document (*restrict*), or also deletes the documents that refer to it (*cascade*). *Set null* is
+//! implemented here: the transaction that deletes a document also rewrites the documents that refer to it. The core
+//! treats such a reference as restricting, so if another document gains a reference to the deleted one in the meantime,
+//! the deletion is refused.
 //!
-//! Which collections refer to which is stored in separate relation records. Each of them references both collections: so one that
-//! others refer to cannot be dropped, and writers need not know who refers to their collection.
+//! Which collections refer to which is stored in separate relation records, each of which references both collections.
+//! That way a referenced collection cannot be dropped, and writers need not know which collections refer to theirs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -95,8 +96,8 @@ pub(in crate::documents) struct NulledReferrer {
     pub(in crate::documents) json: String,
 }
 
-/// A collection and all that refer to it, directly or through others, by the scopes of their documents. Empty if none of them
-/// has references.
+/// A collection and all collections that refer to it, directly or transitively, keyed by the scope of their documents.
+/// Empty if none of them has references.
 pub(in crate::documents) fn referring_collections(
     view: &View,
     collection: &Collection,
@@ -237,7 +238,7 @@ fn on_delete_mode(source: &Collection, target: &Key, referrer: &Key, view: &View
     Ok(strictest(fields.map(|(_, field)| field.on_delete)))
 }
 
-/// Removes the references to deleted documents from another: a single one becomes null, and in a list its element is removed.
+/// Removes a document's references to deleted documents: a single reference becomes null, and a list loses the element.
 fn remove_references(
     view: &View,
     collections: &BTreeMap<u32, Collection>,

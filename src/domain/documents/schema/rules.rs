@@ -30,7 +30,7 @@ const REF_KEYWORDS: [&str; 3] = ["$ref", "$dynamicRef", "$recursiveRef"];
 pub(super) struct Field {
     pub(super) name: String,
     path: Vec<Segment>,
-    /// Its rules, as they were declared: JSON.
+    /// The JSON of its rules, as it was declared.
     text: String,
     required: bool,
     unique: bool,

@@ -1,4 +1,4 @@
-//! Parses documents for the validator of schemas.
+//! Parses documents into values for the JSON Schema validator.
 
 use std::fmt;
 

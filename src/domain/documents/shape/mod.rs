@@ -9,11 +9,11 @@
 //! readers would see them half migrated. A migrated copy would lose the references to the originals. With steps, a migration of
 //! any size takes effect at one revision, and one that fails has changed nothing.
 //!
-//! *Why steps are of a few kinds, and not a language*: they are stored for as long as some document has not been written
-//! again, and must mean the same in every later version. So a step is a pure function of the document, and one that updates
-//! names the [`Rules`] by which it is read.
+//! *Why steps are a few fixed kinds, and not a language*: they are stored until every document has been rewritten, and
+//! must mean the same in every later version. So a step is a pure function of the document, and an update step names
+//! the [`Rules`] by which it is interpreted.
 //!
-//! Before steps take effect every document has gone through them once, so they can be applied to all.
+//! A migration tries its steps on every document before it takes effect, so they cannot fail on a later read.
 
 mod convert;
 mod legacy;
@@ -61,11 +61,11 @@ pub(super) enum Step {
     },
     /// Removes a field.
     Drop { field: String },
-    /// Gives a value to a field that is missing or null.
+    /// Sets a field that is missing or null.
     Fill { field: String, using: Using },
-    /// Gives a random UUID to a field that is missing or null.
+    /// Sets a field that is missing or null to a random UUID.
     FillUuid { field: String, seed: String },
-    /// Gives another value to a field that has one.
+    /// Replaces the value of a field that has one.
     Change { field: String, using: Using },
     /// Updates the documents that match a filter.
     Update {
@@ -83,7 +83,7 @@ pub enum Rules {
     #[default]
     #[serde(rename = "early")]
     Early,
-    /// The rules that filters and updates of calls follow. Only versions that know
+    /// The same rules as for filters and updates in requests. Only versions that know
     /// [`features::MOMENTS`](meshstore_api::model::features::MOMENTS) can read such a step.
     #[serde(rename = "mongodb")]
     MongoDb,
@@ -312,7 +312,7 @@ impl Steps {
 pub(super) struct StoredShape {
     /// The shape to which its steps lead.
     shape: u32,
-    /// The revision at which it took effect; 0: the revision of the record that contains this.
+    /// The revision at which it took effect; 0 stands for the revision of the record that contains it.
     since: u64,
     /// The steps as JSON.
     steps: String,
@@ -328,7 +328,7 @@ pub(super) struct Shapes {
 }
 
 impl Shapes {
-    /// The shapes from a record that was written at `revision`. Errors: this release does not know a step.
+    /// Parses the shapes of a record that was written at `revision`. Errors: if this release does not know a step.
     pub(super) fn open(current: u32, stored: Vec<StoredShape>, revision: u64) -> Result<Self> {
         let open = |shape: StoredShape| {
             let since = if shape.since == 0 { revision } else { shape.since };
@@ -353,8 +353,8 @@ impl Shapes {
         self.steps.iter().map(|(shape, _)| shape.clone()).collect()
     }
 
-    /// The shapes after a migration with these steps. `oldest`: no document has an older shape, so earlier steps are not
-    /// needed any more.
+    /// The shapes after a migration with these steps. No document has a shape older than `oldest`, so the steps up to
+    /// it are dropped.
     pub(super) fn after(&self, steps: &Arc<Steps>, oldest: u32) -> Self {
         let mut after = self.clone();
         after.steps.retain(|(shape, _)| shape.shape > oldest);

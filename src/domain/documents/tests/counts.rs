@@ -1,4 +1,4 @@
-//! How much counts and pages read, if an index has all fields of their filter and if not.
+//! How much counts and pages read, with and without a covering index.
 
 use std::sync::{Arc, Mutex, mpsc};
 
@@ -58,7 +58,7 @@ fn a_count_reads_only_candidates_that_the_index_cannot_decide() {
     assert_eq!(count(&store, json!({"n": {"$gte": 1_000}})).0, many + 1);
 }
 
-/// Notes the keyspace of each read.
+/// Records the keyspace of each read.
 struct LoggingSource(View, Arc<Mutex<Vec<u8>>>);
 
 impl Source for LoggingSource {
@@ -107,7 +107,7 @@ fn a_collection_is_decoded_again_only_if_its_record_has_changed() {
         store.0.put(write.unwrap());
         store.0.view(9)
     };
-    let open = |view: &View| collection::Collection::shared(view, "shop.cached").unwrap();
+    let open = |view: &View| collection::Collection::cached(view, "shop.cached").unwrap();
     let (before, after) = (declare("before"), declare("after"));
     let first = open(&before);
     // Other tests of this process may fill the cache, and so clear it.

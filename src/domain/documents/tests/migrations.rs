@@ -231,7 +231,7 @@ fn an_undone_migration_stays_undone_after_a_later_one() {
     store.begin(&NewMigration { after: 0, ..new(2, &add("b"), &json!([])) }).unwrap();
 }
 
-/// The reference for a change: applies it directly to a document.
+/// The reference implementation of a change: applies it directly to a document.
 fn changed(document: &mut Json, change: &Json) {
     let members = document.as_object_mut().unwrap();
     let text = |location: &Json| location.as_str().unwrap().to_owned();
@@ -351,7 +351,7 @@ fn stored_records_have_exactly_these_bytes() {
 }
 
 impl Store {
-    /// Applies a migration to the end.
+    /// Runs a migration to completion.
     fn apply_migration(&mut self, version: u64, text: &str) -> Result<(), Error> {
         self.begin(&NewMigration { text: text.into(), ..new(version, &json!([]), &json!([])) })?;
         self.sweep(migration::Migrate::default());

@@ -1,5 +1,5 @@
-//! Queries and updates against an evaluator that goes through everything, with and without indexes, built before and after the
-//! documents.
+//! Checks queries and updates against a full-scan reference evaluator: without indexes, and with indexes that are
+//! created before or after the documents.
 
 mod checks;
 mod collections;
@@ -41,7 +41,7 @@ use crate::testing::Pairs;
 const COLLECTION: &str = "things";
 const FIELDS: [&str; 5] = ["a", "b", "a.c", "a.0", "l.x"];
 
-/// A store in which each write is decided on the state that the previous ones have left.
+/// A store in which each write is computed on the state left by the previous writes.
 #[derive(Default)]
 struct Store(Pairs);
 

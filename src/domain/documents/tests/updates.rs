@@ -1,4 +1,4 @@
-//! What updates make of documents, and projections show of them, against an evaluator that shares nothing with them.
+//! Checks updates and projections against an independent reference evaluator.
 
 use meshstore_api::model::document::{DocumentQuery, Modification};
 use proptest::prelude::*;

@@ -77,7 +77,7 @@ fn the_index_entries_of_a_document_share_one_limit() {
     let indexes = [asc(["a", "b", "c", "d"]), asc(["b", "a", "c", "d"]), asc(["c", "b", "a", "d"])];
     let reason = inserted(&Store::new(&indexes), &text.to_string()).unwrap_err().to_string();
     assert!(reason.contains("262144 bytes of index entries with the index a_1_b_1_c_1_d_1"), "{reason}");
-    // An index that cannot hold an existing document is given up. Other indexes are built all the same.
+    // The build of an index that cannot hold an existing document is aborted. Other indexes are still built.
     let mut store = Store::new(&[]);
     store.insert("large", &text);
     store.declare(&[indexes[0].clone(), IndexSpec::ascending("b")]);

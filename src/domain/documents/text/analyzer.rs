@@ -1,8 +1,8 @@
 //! Tokenizer and stemmer: splits texts into words, and finds the stem that the forms of a word have in common.
 //!
-//! Words are those of Unicode (UAX #29), which also finds some in texts without spaces. Anything other than letters, digits
-//! and apostrophes separates words: `data.insert` and `read_only` are two each. Case does not matter. Neither do accents on
-//! Latin and Greek letters, except to the stemmer.
+//! Word boundaries follow Unicode (UAX #29), which also splits text that has no spaces. In addition, anything other
+//! than letters, digits and apostrophes separates words: `data.insert` and `read_only` are two words each. Case is
+//! ignored. So are accents on Latin and Greek letters, which are removed after stemming.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use frostem::{Algorithm, Stemmer};
 use unicode_normalization::{UnicodeNormalization as _, char::is_combining_mark};
 use unicode_segmentation::UnicodeSegmentation as _;
 
-/// Identifies the rules of this module and the version of the stemmer, by which persisted entries were made.
+/// Identifies this module's rules and the stemmer version with which persisted entries were built.
 pub(super) const ANALYSIS: u32 = 1;
 /// Longer words are truncated to this length, in bytes.
 const MAX_WORD_BYTES: usize = 64;
@@ -34,7 +34,7 @@ const LANGUAGES: [(&str, Algorithm); 16] = [
     ("swedish", Algorithm::Swedish),
     ("turkish", Algorithm::Turkish),
 ];
-/// The name for no language: then each word is its own stem.
+/// The language name that disables stemming: each word is its own stem.
 const NONE: &str = "none";
 /// The language if none is named.
 const DEFAULT: &str = "english";

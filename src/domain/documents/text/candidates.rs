@@ -1,8 +1,8 @@
-//! Finds the documents that have the words of a search, in the order of their keys.
+//! Finds the documents that contain the words of a search, in key order.
 //!
-//! The entries of all words are merged in one pass, so no state is kept for earlier documents. Only
-//! prefixes are different: the entries of the words that begin with one are not in the order of the documents. These are
-//! collected first, in memory.
+//! The posting lists of all words are merged in one pass, so no state is kept for earlier documents. Prefixes are the
+//! exception: the entries of the words that share a prefix are not in document order, so they are first collected in
+//! memory.
 //!
 //! If the search has phrases, only documents with all of their words are candidates, and the entries between them are skipped.
 
@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     list::successor,
-    search::{ENTRIES, Span},
+    search::{ENTRY_BATCH, Span},
 };
 
 /// What a search looks up in the index. Repeated words count once. Its terms are numbered: first the stems, then the prefixes,
@@ -53,7 +53,7 @@ struct PrefixMatch {
     occurrences: Vec<(usize, u32)>,
 }
 
-/// A document that has the words.
+/// A document that contains the search's words.
 pub(super) struct Candidate {
     /// Its complete key.
     pub(super) key: Bytes,
@@ -88,9 +88,9 @@ impl Terms {
         for (term, prefix) in (terms.stems.len()..).zip(&terms.prefixes) {
             let Span { mut start, end } = Span::beginning(prefix.as_bytes());
             loop {
-                let page = view.entries(scope, &start, end.as_deref(), ENTRIES)?;
+                let page = view.entries(scope, &start, end.as_deref(), ENTRY_BATCH)?;
                 examined.set(examined.get() + page.len() as u64);
-                let is_last_page = page.len() < ENTRIES;
+                let is_last_page = page.len() < ENTRY_BATCH;
                 for entry in page {
                     start = successor(&entry.position);
                     let corrupt =
@@ -127,7 +127,7 @@ impl Terms {
         self.count() + self.excluded.len()
     }
 
-    /// The candidates. `from`: the complete key of the first one; empty for all.
+    /// A cursor over the candidates, starting at the complete key `from`, or at the beginning if that is empty.
     pub(super) fn candidates<'t>(&'t self, view: &'t View, examined: &'t Cell<u64>, from: &[u8]) -> Candidates<'t> {
         let open_postings = |words: &BTreeSet<String>, count: fn(&Counts) -> u32| {
             let open_postings = |word: &String| Postings::new(view, examined, self.scope, word.as_str(), count, from);
@@ -143,7 +143,7 @@ impl Terms {
     }
 }
 
-/// Records that a document has a word with the prefix `term`. Returns how many bytes that takes.
+/// Records that a document has a word with the prefix numbered `term`. Returns the bytes of memory that this adds.
 fn add_prefix_match(
     prefix_matches: &mut BTreeMap<Bytes, PrefixMatch>,
     document: &Key,
@@ -183,7 +183,8 @@ pub(super) struct Candidates<'t> {
 }
 
 impl Candidates<'_> {
-    /// The next candidate; `None` after the last one. `occurrences` receives its terms, in order, and how often it has each.
+    /// The next candidate; `None` after the last one. `occurrences` receives the term numbers that it contains, in
+    /// order, each with its count.
     pub(super) fn next(&mut self, occurrences: &mut Vec<(usize, u32)>) -> Result<Option<Candidate>> {
         let key = if self.phrase_words.is_empty() { self.next_in_union()? } else { self.next_in_intersection()? };
         let Some(key) = key else { return Ok(None) };

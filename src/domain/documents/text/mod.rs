@@ -1,15 +1,15 @@
 //! Full-text search: an inverted index that says which documents contain certain words, and how relevant they are.
 //!
-//! **Entries.** A document has an entry for each word in the indexed fields, and for the stem of each word, which its other
-//! forms have in common ([`analyzer`]). An entry says how often it occurs as a stem and how often as the word itself, where
-//! each occurrence in a field of weight 3 counts three times, and how many entries the document has. So the entries alone are
-//! enough to find documents ([`query`]) and to rank them ([`rank`]); only phrases are searched for in the documents
-//! themselves. Stems are stored, since a search could not list all other forms of a word.
+//! **Entries.** A document has an entry for each word in the indexed fields, and for each word's stem, which all forms
+//! of the word share ([`analyzer`]). An entry holds how often the term occurs as a stem, how often it occurs as the
+//! exact word, and how many entries the document has. Occurrences are weighted: one in a field of weight 3 counts three
+//! times. So the entries alone are enough to find documents ([`query`]) and to rank them ([`rank`]); only phrases are
+//! checked against the documents themselves. Stems are stored because a search could not enumerate all forms of a word.
 //!
 //! These are ordinary index entries, written by the same transactions as all others. So there are no segments to merge.
 //!
-//! Stems and folded words are persisted. Whoever changes how they are made must also change [`analyzer::ANALYSIS`], and rebuild
-//! the indexes that were made with the old number.
+//! Stems and folded words are persisted. Any change to how they are computed requires changing [`analyzer::ANALYSIS`],
+//! and rebuilding the indexes that were built with the old value.
 
 mod analyzer;
 mod candidates;
@@ -42,12 +42,13 @@ pub(super) const MAX_FIELDS: usize = 16;
 /// Greatest weight of a field.
 const MAX_WEIGHT: u32 = 1_000;
 
-/// What is stored of a text index besides its definition. Frozen (in kind `Collection`, version 2).
+/// The settings that are stored for a text index in addition to its definition. Frozen (in kind `Collection`, version
+/// 2).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredText {
     /// Identifies the index: the scope of its entries.
     pub(super) scope: u32,
-    /// The value of [`analyzer::ANALYSIS`] by which its entries were made.
+    /// The value of [`analyzer::ANALYSIS`] with which its entries were built.
     analysis: u32,
     language: String,
     /// One for each field.
@@ -166,7 +167,7 @@ impl TextIndexer {
     }
 }
 
-/// The key of a document in its collection, from its complete key.
+/// A document's id, which is its complete key without the scope prefix.
 fn id(key: &[u8]) -> &[u8] {
     key.get(PREFIX_BYTES..).unwrap_or_default()
 }

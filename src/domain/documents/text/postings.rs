@@ -1,7 +1,7 @@
 //! Posting lists: reads the entries of one word in a text index, in the order of the documents' keys.
 //!
-//! The entries of a word are adjacent, sorted by document. So several words can be read side by side ([`super::candidates`]),
-//! and a reader who only needs certain documents skips the entries between them.
+//! The entries of a word are adjacent, sorted by document. So the lists of several words can be merged
+//! ([`super::candidates`]), and a reader that only needs certain documents can seek past the entries between them.
 
 use std::{cell::Cell, vec};
 
@@ -52,7 +52,8 @@ pub(super) struct Postings<'v> {
 }
 
 impl<'v> Postings<'v> {
-    /// The entries of `word` in the index `scope`. `from`: the complete key of the first document; empty for all.
+    /// Opens the posting list of `word` in the index `scope`, starting at the complete document key `from`, or at the
+    /// beginning if that is empty.
     pub(super) fn new(
         view: &'v View,
         examined: &'v Cell<u64>,
@@ -80,7 +81,7 @@ impl<'v> Postings<'v> {
         }
     }
 
-    /// The next document; `None` after the last one.
+    /// Peeks at the next posting; `None` after the last one.
     pub(super) fn head(&mut self) -> Result<Option<&Posting>> {
         while self.head.is_none() {
             let Some((position, payload)) = self.page.next() else {
@@ -118,7 +119,7 @@ impl<'v> Postings<'v> {
         Ok(())
     }
 
-    /// Takes the occurrence in the document `key`, if there is one, and skips the documents before it.
+    /// Skips the documents before `key`, and consumes the posting for `key` if there is one.
     pub(super) fn take(&mut self, key: &[u8]) -> Result<Option<Posting>> {
         self.seek(key)?;
         Ok(self.head.take_if(|head| head.key == key))
@@ -127,7 +128,7 @@ impl<'v> Postings<'v> {
     /// Reads the next page. Returns whether there was one.
     fn read_page(&mut self) -> Result<bool> {
         let Some(start) = self.next_start.take() else { return Ok(false) };
-        // Read as stored pairs: to decode the word of each entry would take longer than all the rest.
+        // Read raw key-value pairs: decoding each entry's word would take longer than all the other work.
         let page = Source::range(self.view, &start, self.end.as_deref(), self.page_size)?;
         self.examined.set(self.examined.get() + page.len() as u64);
         if page.len() >= self.page_size {

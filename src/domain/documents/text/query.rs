@@ -1,11 +1,12 @@
-//! Parses text searches: words, prefixes of words, phrases, and what must not occur.
+//! Parses text searches: words, word prefixes, phrases, and exclusions.
 //!
 //! ```text
 //! coffee "dark roast" -milk espre*
 //! ```
 //!
-//! A document matches if it has all of the phrases and nothing that follows a minus. If there are no phrases it must also
-//! have at least one of the words. A word is found in all of its forms, but words in a phrase only as they are written.
+//! A document matches if it contains all of the phrases and none of the words and phrases that are prefixed with a
+//! minus. If there are no phrases, it must also contain at least one of the words. A word matches all of its forms, but
+//! words in a phrase match only as they are written.
 
 use std::collections::BTreeMap;
 

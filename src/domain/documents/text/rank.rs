@@ -5,10 +5,10 @@
 //! This way the ranking only depends on the view, so all pages of one revision have the same order on every node. The number
 //! of documents that were not found is only estimated; it merely weighs the words against each other.
 //!
-//! So each search reads all entries of its words once, to measure them, and keeps a few bytes of each document
-//! ([`CandidateTable`]). Then it computes the scores, and looks up the keys of the documents that are asked for. The tables
-//! of frequent words stay in the node's cache until the index changes; later pages, and searches with other filters, use
-//! them, too.
+//! So each search reads all entries of its words once to gather these statistics, and keeps a few bytes per document
+//! ([`CandidateTable`]). Then it computes the scores, and looks up the keys of the requested hits. The tables for
+//! frequent words stay in the node's cache until the index changes, and are reused by later pages and by searches with
+//! other filters.
 
 use std::{cell::Cell, cmp::Reverse, collections::BinaryHeap, sync::Arc};
 
@@ -29,7 +29,7 @@ use super::{
     table::{CandidateTable, Row},
 };
 
-/// BM25's k1: how quickly further occurrences of a word count less.
+/// BM25's k1: how quickly the score saturates with repeated occurrences of a word.
 const K1: f64 = 1.2;
 /// BM25's b: how much the length of a document counts, from 0 to 1.
 const B: f64 = 0.75;
@@ -37,7 +37,7 @@ const B: f64 = 0.75;
 const NON_MATCHES_PER_MATCH: f64 = 100.0;
 /// Bytes of memory that are charged for a document in addition to its key.
 pub(super) const KEY_OVERHEAD: usize = 64;
-/// Maximum number of documents of which a search returns the keys at once.
+/// Maximum number of keys that a search returns at once.
 const MAX_KEYS: usize = limits::SORT_BYTES / KEY_OVERHEAD;
 /// A result is cached if the search read at least this many entries.
 const MIN_ENTRIES_TO_CACHE: u64 = 256;
@@ -133,7 +133,7 @@ impl Ranking {
         self.matches.terms.lookup_count()
     }
 
-    /// A part of the documents that were found, in the requested order.
+    /// A range of the hits, in the requested order.
     ///
     /// Errors: `Refused` if they need too much memory.
     pub(in crate::documents) fn hits(&self, view: &View, range: HitRange<'_>) -> Result<Vec<Hit>> {
@@ -227,7 +227,7 @@ impl Ranking {
         Ok((scan.next, is_candidate))
     }
 
-    /// The score of the candidate with this number, if it was found.
+    /// The score of the candidate with this ordinal; `None` if it is not a hit.
     fn score(&self, target: usize) -> Option<u64> {
         let mut found = None;
         self.for_each_score(|ordinal, score| {
@@ -238,7 +238,7 @@ impl Ranking {
         found
     }
 
-    /// Calls `visit` with the number and the score of each document that was found.
+    /// Calls `visit` with the ordinal and the score of each hit.
     fn for_each_score(&self, mut visit: impl FnMut(usize, u64)) {
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a score is some ten at most")]
         let millionths = |score: f64| (score * 1e6).round() as u64;
@@ -327,13 +327,13 @@ impl Bm25 {
 struct KeyScan<'r> {
     view: &'r View,
     candidates: Candidates<'r>,
-    /// The number of the next candidate.
+    /// The ordinal of the next candidate.
     next: usize,
     occurrences: Vec<(usize, u32)>,
 }
 
 impl KeyScan<'_> {
-    /// The key of the candidate with this number, which the scan must not have passed yet.
+    /// The key of the candidate with this ordinal, which the scan must not have passed yet.
     fn advance_to(&mut self, ordinal: usize) -> Result<Bytes> {
         loop {
             let candidate =

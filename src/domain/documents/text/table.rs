@@ -1,4 +1,4 @@
-//! What a search remembers of its candidates: about five bytes for each, in the order of their keys.
+//! A compact table of a search's candidates: about five bytes for each, in key order.
 //!
 //! Scores can only be computed after all candidates were found, so a million of them must fit in memory. But only the keys of
 //! one page are needed in the end. So if there are many, the table keeps only every second, fourth or eighth key, and so on.
@@ -11,7 +11,7 @@ use super::rank::{KEY_OVERHEAD, too_many_matches};
 
 /// Maximum bytes of keys in a table.
 const MAX_KEYS_BYTES: usize = limits::SORT_BYTES / 8;
-/// The row of a candidate that the caller does not see. Other rows begin with a greater number.
+/// The encoded row of a candidate that is hidden from the caller. Other rows begin with a greater number.
 const INVISIBLE: u64 = 0;
 
 /// The term counts of all candidates, encoded as varints, and a sample of their keys.
@@ -42,7 +42,8 @@ impl CandidateTable {
         Self { term_bits: usize::BITS - terms.saturating_sub(1).leading_zeros(), ..Self::default() }
     }
 
-    /// Adds the next candidate, with its terms and how often it has each. `None`: the caller does not see it.
+    /// Adds the next candidate, with its terms and their counts. `row` is `None` if the candidate is hidden from the
+    /// caller.
     ///
     /// Errors: `Refused` if the table is full.
     pub(super) fn push(&mut self, key: &Bytes, row: Option<(Row, &[(usize, u32)])>) -> Result<()> {
@@ -84,7 +85,7 @@ impl CandidateTable {
         }
     }
 
-    /// Calls `visit` with the number of each candidate that the caller sees, its row, and its terms.
+    /// Calls `visit` with the ordinal, the row and the terms of each candidate that is visible to the caller.
     pub(super) fn for_each_row(&self, mut visit: impl FnMut(usize, Row, &mut dyn Iterator<Item = (usize, u32)>)) {
         let mut rest = self.rows.as_slice();
         let term_mask = (1u64 << self.term_bits) - 1;

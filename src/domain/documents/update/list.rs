@@ -19,7 +19,7 @@ pub(super) struct Append {
     elements: Vec<String>,
     /// Whether elements that the list already has are left out.
     skip_duplicates: bool,
-    /// The position at which they are inserted, counted from the end if it is negative; `None`: at the end.
+    /// The position at which they are inserted, counted from the end if it is negative; `None` to append.
     position: Option<i64>,
     /// The fields by which the whole list is sorted afterwards, and whether that is in descending order. An empty path means
     /// the element itself.
@@ -112,7 +112,7 @@ fn clamp_position(position: i64, count: usize) -> usize {
     if position < 0 { count - size } else { size }
 }
 
-/// The members of an operand with `$each`; `None`: the operand is a value.
+/// The members of an operand with `$each`; `None` if the operand is a plain value.
 fn modifiers<'t>(text: &'t str, location: &str) -> Result<Option<Vec<(String, &'t str)>>> {
     if !text.starts_with('{') {
         return Ok(None);

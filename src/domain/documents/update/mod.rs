@@ -5,10 +5,11 @@
 //! { "$set": {"processed": true}, "$inc": {"stats.seen": 1}, "$push": {"log": "x"} }
 //! ```
 //!
-//! Both forms are changes to fields that must not overlap. They are made in the order of the fields, as in MongoDB, which
-//! also decides the order of new members. [`operators`] has the operators. Sums and products keep their
-//! type ([`number`]). In a path, `$` is the element that matched the filter, and `$[]` is every element. If a change cannot be
-//! made to a document (adding a number to a text, for instance) the whole call is refused, and the error names the document's id.
+//! Both forms describe changes to fields, which must not overlap. As in MongoDB, changes are applied in field order,
+//! which also decides the order of new members. The operators are in [`operators`]. Sums and products keep their
+//! numeric type ([`number`]). In a path, `$` is the element that matched the filter, and `$[]` is every element. If a
+//! change cannot be applied to a document (adding a number to a string, for instance), the whole request is refused,
+//! and the error names the document's id.
 
 mod list;
 mod operators;
@@ -74,8 +75,8 @@ impl Update {
         !self.changes.iter().any(|change| matches!(change.action, Action::CurrentDate))
     }
 
-    /// Parses the update of a call. The time for `$currentDate` is taken from `new_id`, which was generated when the call was
-    /// made, so that repeated attempts use the same time. The update may be empty. Errors: see [`Update::parse`].
+    /// Parses the update of a request. The time for `$currentDate` is taken from `new_id`, a ULID that was generated
+    /// for the request, so that retries use the same time. The update may be empty. Errors: see [`Update::parse`].
     pub(super) fn parse_request(text: &str, new_id: &str) -> Result<Self> {
         let update = Self::parse_maybe_empty(text)?;
         Ok(match ulid::Ulid::from_string(new_id) {

@@ -31,11 +31,11 @@ pub(super) enum Action {
     Pop {
         first: bool,
     },
-    /// Takes the value if it is less than the current one.
+    /// Sets the value if it is less than the current one.
     Min(String),
-    /// Takes the value if it is greater than the current one.
+    /// Sets the value if it is greater than the current one.
     Max(String),
-    /// The time at which the call was made.
+    /// Sets the time of the request.
     CurrentDate,
 }
 

@@ -1,4 +1,4 @@
-//! Parses updates: their operators, and the operands that these take.
+//! Parses updates: their operators and operands.
 
 use meshstore_api::{Error, Result};
 use serde_json::value::RawValue;
@@ -127,7 +127,7 @@ impl Update {
 
 /// Parses the path of a field to be changed, which may contain `$` and `$[]`. Errors: `InvalidArgument`.
 fn parse_target(location: &str, name: &str) -> Result<Vec<Segment>> {
-    // The path must be valid with a number in place of each of them.
+    // The path must be valid with each positional operator replaced by a number.
     let numbered = |segment: &Segment| if is_positional(segment) { "0".to_owned() } else { segment.to_string() };
     let path = value::path(name).ok().filter(|path| path.iter().skip(1).any(is_positional));
     let Some(path) = path else {

@@ -1,5 +1,5 @@
-//! Documents of several collections of one service, written in one transaction. It serves layers that keep their own data in
-//! collections.
+//! Writes documents of several collections of one service in one transaction. Used by layers that keep their own data
+//! in collections.
 
 use std::collections::BTreeMap;
 
@@ -55,8 +55,9 @@ impl<'v> Batch<'v> {
         record.map(|record| Ok(target.collection.decode(view, &key, &record)?.text().to_owned())).transpose()
     }
 
-    /// Writes a document, or inserts it if it does not exist. Each can be written once. Errors: `InvalidArgument` if it is
-    /// too large; `AlreadyExists` for a duplicate in a unique index; `NotFound` for the collection.
+    /// Replaces a document, or inserts it if it does not exist. A document can be written only once per batch. Errors:
+    /// `InvalidArgument` if it is too large; `AlreadyExists` for a duplicate in a unique index; `NotFound` for the
+    /// collection.
     pub(crate) fn put(&mut self, collection: &'static str, id: &str, json: &str) -> Result<()> {
         let view = self.view;
         let (target, key, record) = self.find(collection, id)?;

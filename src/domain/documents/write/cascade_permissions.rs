@@ -1,14 +1,14 @@
 //! Authorises cascading deletes: documents that refer to a deleted one are deleted as well or lose the reference, as the
 //! `onDelete` of their schema says.
 //!
-//! The right to declare such a reference (`write` on the collection that is referred to) is granted by those who administer
-//! that collection. So their deletions reach everything that refers to their documents. Anybody else's deletion only reaches
-//! documents that the caller could also delete or change directly. Any other reference protects the document that it refers
-//! to from being deleted.
+//! Declaring such a reference requires `write` on the referenced collection, which that collection's administrators
+//! grant. So an administrator's deletions cascade to everything that refers to the deleted documents. Anybody else's
+//! deletion cascades only to documents that the caller could also delete or change directly; a reference from any other
+//! document blocks the deletion.
 //!
-//! A phantom, a document that begins to refer to a deleted one in the meantime, would be deleted unchecked. It has no record
-//! yet on which the deletion could be guarded. So the deletion is guarded by the last change of each whole collection in
-//! which the caller may not delete everything.
+//! A phantom (a document that gains a reference to a deleted one in the meantime) would be deleted unchecked, and is
+//! not known in time to be guarded individually. So every collection in which the caller may not delete everything is
+//! guarded as a whole.
 //!
 //! The caller learns nothing of documents that are hidden by row filters or missing permissions: neither their ids nor their
 //! number.
@@ -45,9 +45,10 @@ struct Permissions {
 
 /// The number of documents that a deletion affects.
 pub(super) struct AffectedCounts {
-    /// The deleted or changed documents of each collection, beginning with the one from which the call deletes.
+    /// The number of deleted or changed documents in each collection, beginning with the one that the request deletes
+    /// from.
     pub(super) collections: Vec<AffectedCollection>,
-    /// The deleted documents that are hidden from the caller.
+    /// The number of deleted documents that are hidden from the caller.
     pub(super) hidden: u64,
 }
 
@@ -189,7 +190,7 @@ impl<'a> Cascade<'a> {
         AffectedCounts { collections: std::iter::once(first).chain(others).collect(), hidden: hidden.count() as u64 }
     }
 
-    /// What allows the deletion to reach a collection, in the words of the audit trail.
+    /// Why the deletion may cascade into a collection, as recorded in the audit trail.
     fn allowed_by(&self, collection: &str) -> &'static str {
         let Some(actor) = self.actor else { return "reference" };
         let principal = actor.principal();

@@ -20,8 +20,8 @@ use crate::{
     },
 };
 
-/// Deletes the documents that a filter matches: at most `limit`, or all with 0. Also returns the number of cascaded deletions
-/// that are hidden from the actor.
+/// Deletes the documents that a filter matches: at most `limit`, or all if that is 0. Also returns the number of
+/// cascaded deletions that are hidden from the actor.
 ///
 /// Errors: `InvalidArgument`, naming `documents` if too many match; `NotFound` for the collection; `PermissionDenied`;
 /// `ConditionFailed`.
@@ -90,7 +90,7 @@ pub(in crate::documents) fn expire(
     delete_records(view, Target::without_access_check(collection, &owner), None, found).map(|(write, _)| write)
 }
 
-/// Extends a deletion by the writes of the documents that lose a reference.
+/// Adds to a deletion the writes of the documents that lose a reference.
 fn rewrite_referrers(view: &View, mut write: Write, rewritten: Vec<NulledReferrer>) -> Result<Write> {
     for NulledReferrer { collection, key, record, json } in rewritten {
         let id = String::from_utf8_lossy(&key.user_bytes()).into_owned();
@@ -103,8 +103,8 @@ fn rewrite_referrers(view: &View, mut write: Write, rewritten: Vec<NulledReferre
     Ok(write)
 }
 
-/// The number of deleted documents in an outcome, less the `hidden` ones that the caller is not told of. If that number is no
-/// longer known (`None`), only documents that were to be deleted count, and not those deleted with them.
+/// The number of deleted documents in an outcome, minus the `hidden` ones, which must not be revealed to the caller. If
+/// that number is no longer known (`None`), only directly deleted documents are counted, and no cascades.
 pub fn deleted_count(outcome: Option<&Outcome>, hidden: Option<u64>) -> u64 {
     let results = match outcome {
         Some(Outcome::Applied { results, .. }) => results.as_slice(),

@@ -1,12 +1,13 @@
-//! Writes: each call that inserts, changes, replaces or deletes documents becomes one transaction.
+//! Writes: each request that inserts, updates, replaces or deletes documents becomes one transaction.
 //!
-//! The documents that a filter matches are found on the view, and each is guarded. If one has changed when the transaction is
-//! applied, the call is retried. Documents that begin to match meanwhile (phantoms) are missed, as with every update that
-//! goes through documents one by one. An upsert that inserts because nothing matched is guarded by the new document's id if
-//! the filter names it. Otherwise the guards are on the index range that a match would be in, or failing that on the whole collection.
+//! The documents that a filter matches are found on the view, and each is guarded. If one has changed when the
+//! transaction is applied, the request is retried. Documents that begin to match in the meantime (phantoms) are missed,
+//! as with any update that processes documents one by one. An upsert that inserts because nothing matched is guarded by
+//! the new document's id if the filter names it. Otherwise it is guarded by the index range that a match would be in,
+//! or failing that by the whole collection.
 //!
-//! Deduplication: the retry of a call that was already applied is served from what its session has kept. Running the filter
-//! again would not work, since the first attempt has changed what it matches.
+//! Deduplication: a retry of a request that was already applied is served from the result stored in its session.
+//! Running the filter again would not work, since the first attempt has changed what it matches.
 
 mod batch;
 mod cascade_permissions;
@@ -94,10 +95,10 @@ fn split_id(document: &str) -> Result<(Option<String>, String)> {
     Ok((Some(id), text))
 }
 
-/// Documents that are to be inserted. Frozen, except for the write: sessions keep it for retries.
+/// A planned insert of documents. Frozen, except for `write`: sessions store it for retries.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Inserts {
-    /// `None`: there is nothing to insert.
+    /// `None` if there is nothing to insert.
     #[serde(skip)]
     pub write: Option<Write>,
     /// For each document: its id, and the error if it is refused.
@@ -111,7 +112,7 @@ impl Inserts {
     }
 }
 
-/// Inserts documents, all or none; with `skip_failed`, those that can be inserted.
+/// Inserts documents, all or none. With `skip_failed`, documents that are invalid or duplicates are skipped instead.
 ///
 /// Errors: `InvalidArgument`; `NotFound` for the collection; `PermissionDenied`; without `skip_failed` also `AlreadyExists`.
 pub fn insert_documents(
@@ -134,7 +135,7 @@ pub fn insert_documents(
         };
         match inserted {
             Ok(()) => items.push((id, None)),
-            // This is about the size of the whole call, not about this document.
+            // This error concerns the size of the whole request, not this document.
             Err(Error::InvalidArgument { field, value, rule }) if field == "documents" => {
                 return Err(Error::InvalidArgument { field, value, rule });
             }
@@ -148,7 +149,7 @@ pub fn insert_documents(
 }
 
 impl Inserts {
-    /// Whether an outcome is that of these inserts, and not of another attempt of the call.
+    /// Whether `outcome` belongs to these inserts, and not to another attempt of the request.
     pub fn is_of(&self, outcome: Option<&Outcome>) -> bool {
         written_ids(outcome).eq(self.items.iter().filter(|(_, error)| error.is_none()).map(|(id, _)| id.clone()))
     }
@@ -158,7 +159,7 @@ impl Inserts {
         if let Some(Self { items, .. }) = found {
             return items.into_iter().map(|(id, error)| Inserted { id, error: error.unwrap_or_default() }).collect();
         }
-        // Documents that named no id got new ones, in their order.
+        // Documents without an explicit id were given generated ids, in request order.
         let written: Vec<String> = written_ids(outcome).collect();
         let explicit_ids: Vec<Option<String>> = documents
             .iter()
@@ -196,8 +197,8 @@ fn written_ids(outcome: Option<&Outcome>) -> impl Iterator<Item = String> {
     })
 }
 
-/// The documents that a filter matches, in the order of their ids: at most `limit`, or all with 0. Errors: `InvalidArgument`
-/// if they are more than one transaction can change.
+/// The documents that a filter matches, in id order: at most `limit`, or all if that is 0. Errors: `InvalidArgument` if
+/// more match than one transaction can change.
 fn find_matches(view: &View, target: &Target, matcher: &Matcher, limit: u64) -> Result<Vec<(Key, Record)>> {
     let order = Order::default();
     let projection = Projection::default();
@@ -243,7 +244,7 @@ fn check_revision(view: &View, target: &Target, key: &Key, record: &Record, if_r
     Err(Error::ConditionFailed(format!("{} in {name} (it has revision {revision})", decoded.id)))
 }
 
-/// Checks `if_revision` when no document matches: only 0, or none, is met then. Errors: `ConditionFailed`.
+/// Checks `if_revision` when no document matches: it must be 0 or absent. Errors: `ConditionFailed`.
 fn check_revision_if_absent(target: &Target, if_revision: Option<u64>) -> Result<()> {
     match if_revision {
         Some(if_revision) if if_revision > 0 => {
@@ -253,8 +254,8 @@ fn check_revision_if_absent(target: &Target, if_revision: Option<u64>) -> Result
     }
 }
 
-/// Inserts a document because none matches: the values that the filter demands by equality, changed by the update. Returns
-/// its id.
+/// Inserts the document of an upsert that matched nothing: the values of the filter's equality conditions, with the
+/// update applied. Returns its id.
 fn insert_for_upsert(
     view: &View,
     target: &mut Target,
@@ -329,8 +330,8 @@ pub fn update(
     Ok((target.write(), modified))
 }
 
-/// Changes a document, and returns whether its content differs now. A document with a time to live is written even if it does
-/// not, since each write restarts that time.
+/// Updates a document, and returns whether its content changed. A document with a time to live is written even if it is
+/// unchanged, since each write resets its expiry.
 fn update_one(
     view: &View,
     target: &mut Target,
@@ -422,7 +423,7 @@ pub fn replace_document(view: &View, actor: &Actor, name: &str, replacement: &Re
     target.write().ok_or_else(|| Error::Unexpected("a replacement that writes nothing".into()))
 }
 
-/// Replaces the first document that a filter matches by `document`, which takes the place of the modification's update.
+/// Replaces the first document that a filter matches with `document`. The modification's `update` must be empty.
 ///
 /// Errors: see [`update`].
 pub fn replace_first(
@@ -519,7 +520,7 @@ pub fn find_and_update(
     Ok((target.write(), modified))
 }
 
-/// The document that the outcome of [`find_and_update`] contains, in the shape that it has in a view.
+/// Extracts the document from the outcome of [`find_and_update`], migrated to the collection's shape in `view`.
 ///
 /// Errors: `InvalidArgument` for an invalid projection; `Unexpected` if the outcome contains something else.
 pub fn returned_document(
@@ -542,7 +543,7 @@ pub fn returned_document(
         Some(collection) if collection.documents() == key.scope() => {
             collection.try_decode(key, record).map_err(corrupt)??
         }
-        // The collection has been dropped since: the document is shown as it was written.
+        // The collection has been dropped since, so return the document as it was written.
         _ => decode_document(key, record).map_err(corrupt)?,
     };
     Ok(Some(decoded.into_response(record, &projection)))

@@ -1,4 +1,4 @@
-//! A collection that a call writes to, with the guards and operations that are collected for its transaction.
+//! The target of a write: a collection, with the guards and operations that are collected for the transaction.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -75,7 +75,7 @@ impl Target {
     pub(super) fn open(view: &View, actor: &Actor, name: &str) -> Result<Self> {
         let name = actor.full_name(name)?;
         let grant_guard = access::check(view, actor, &name, Permission::Write)?;
-        let collection = Collection::shared(view, &name)?;
+        let collection = Collection::cached(view, &name)?;
         let mut guards = vec![collection.guard()];
         guards.extend(grant_guard);
         let owner = actor.name().to_owned();
@@ -97,8 +97,8 @@ impl Target {
         })
     }
 
-    /// A target for documents that are rewritten because documents to which they refer are deleted. It needs no permission of
-    /// the caller.
+    /// A target that checks no permissions, for documents that expire or that are rewritten because a document they
+    /// refer to is deleted.
     pub(super) fn without_access_check(collection: Collection, owner: &str) -> Self {
         let guards = vec![collection.guard()];
         Self {
@@ -170,8 +170,8 @@ impl Target {
         })
     }
 
-    /// Writes an existing document. Duplicates in unique indexes are left to the core, which looks for them after the last
-    /// operation.
+    /// Overwrites an existing document. Unique violations are left to the core, which checks for them after the
+    /// transaction's last operation.
     pub(super) fn put(&mut self, view: &View, id: &str, json: &str, record: &Record, owner: &str) -> Result<()> {
         let PreparedDocument { put, links, bytes } = self.prepare(id, json, Some(Existing { record, owner }))?;
         self.check_references(view, id, &links)?;
@@ -182,7 +182,7 @@ impl Target {
         Ok(())
     }
 
-    /// A filter, limited to the rows that the caller sees.
+    /// Restricts a filter to the rows that the caller sees.
     pub(super) fn restrict<'m>(&self, matcher: &'m Matcher) -> RestrictedFilter<'m> {
         row_level::restrict(self.row_filter.as_ref(), matcher)
     }
@@ -237,7 +237,7 @@ impl Target {
         for (scope, entry) in &unique {
             let existing =
                 view.owner(*scope, entry)?.map(|owner| String::from_utf8_lossy(&owner.user_bytes()).into_owned());
-            // A caller with a row filter is not told which document has the entry.
+            // Do not reveal to a caller with a row filter which document has the entry.
             let existing = existing.map(|id| if self.row_filter.is_some() { HIDDEN_DOCUMENT.into() } else { id });
             if let Some(owner) = existing.or_else(|| self.unique_entries.get(&(*scope, entry.clone())).cloned()) {
                 let indexes = UniqueIndex::all_of(&self.collection);
@@ -292,7 +292,7 @@ fn record_metadata<'a>(record: &Record, owner: &'a str) -> Metadata<'a> {
     }
 }
 
-/// The name of a document in messages, if the caller may not know its id.
+/// Stands in for a document's id in messages if the caller may not see it.
 pub(crate) const HIDDEN_DOCUMENT: &str = "another document";
 
 /// The id of the document with this key.
@@ -300,8 +300,8 @@ pub(crate) fn document_id(key: &Key) -> String {
     String::from_utf8_lossy(&key.user_bytes()).into_owned()
 }
 
-/// The error for a document that cannot be deleted because another refers to it; `referrer` is the other, if the caller may know
-/// its id.
+/// The error for the document `id`, which cannot be deleted because the document `referrer` refers to it. Either id is
+/// `None` if it must not be revealed to the caller.
 pub(crate) fn still_referenced(id: Option<&str>, referrer: Option<&str>) -> Error {
     let subject = id.map_or("a document that would be deleted with it".into(), |id| format!("the document {id}"));
     Error::Refused(format!("{subject} cannot be deleted: {} refers to it", referrer.unwrap_or(HIDDEN_DOCUMENT)))

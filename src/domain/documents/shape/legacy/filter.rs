@@ -1,4 +1,4 @@
-//! The filters of steps that name no rules, and the conditions by which their `$pull` removes elements.
+//! Legacy filters, for steps that name no rules, and the element conditions of their `$pull`.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
-//! The rules for updates in steps that name no [`Rules`](super::Rules).
+//! The legacy rules for update steps, which apply to steps that name no [`Rules`](super::Rules).
 //!
-//! Documents have gone through such steps already, and their indexes, unique entries and references were made of the result.
-//! So these steps keep their meaning, even where that of filters and updates in calls has changed. The differences are:
+//! Documents have already gone through such steps, and their index entries, unique entries and references were derived
+//! from the result. So these steps keep their meaning, even where filters and updates in requests now behave
+//! differently. The differences are:
 //!
 //! * A path that leads nowhere, through an empty list for instance, finds null. A path that selects an element of a list by
 //!   its number finds the elements of that element, too, if it is a list.
@@ -10,7 +11,7 @@
 //! * `$min` and `$max` compare in sort order, in which booleans come before numbers. Changes are made operator by
 //!   operator.
 //!
-//! Frozen: nothing here changes.
+//! Frozen: this behaviour must never change.
 
 mod filter;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The updates of steps that name no rules.
+//! Legacy updates, for steps that name no rules.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -45,9 +45,9 @@ enum Action {
         skip_duplicates: bool,
     },
     Pull(ElementMatcher),
-    /// Takes the value if it is less than the current one.
+    /// Sets the value if it is less than the current one.
     Min(String),
-    /// Takes the value if it is greater than the current one.
+    /// Sets the value if it is greater than the current one.
     Max(String),
 }
 

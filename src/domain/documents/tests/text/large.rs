@@ -109,7 +109,7 @@ impl Corpus {
         Self { view: store.0.view(9), words }
     }
 
-    /// The documents that a search finds among some, best first, each with its score.
+    /// The hits of a search among the given documents, best first, each with its score.
     fn ranked(&self, terms: &[Term], candidates: &[usize]) -> Vec<(usize, u64)> {
         let words: Vec<_> = candidates.iter().map(|at| self.words[*at].clone()).collect();
         let scored = candidates.iter().copied().zip(scores(&words, terms));
@@ -212,8 +212,8 @@ fn cached_scores_are_not_shared_with_other_searches_or_restricted_callers() {
     }
 }
 
-/// A collection in which countless documents have the same text. It has the first documents of a real one, and makes the others
-/// when they are read.
+/// A simulated collection in which a huge number of documents have the same text. The first documents come from a real
+/// collection, and the others are generated when they are read.
 struct SyntheticSource {
     store: View,
     /// The complete keys of a document, and of its entry for the word, without the number at their ends; and what is stored there.

@@ -209,8 +209,12 @@ impl<'v> CollectionBatch<'v> {
         if declared.created || changed {
             changes.operations.push(collection.set_scope());
         }
+        let schema_change = match schema_changed {
+            true => SchemaChange::Changed { old_indexes: old_schema_indexes },
+            false => SchemaChange::Unchanged,
+        };
         if let Some(TargetIndexes { specs, drop_others }) =
-            target_indexes(collection, declaration, exactly, schema_changed.then_some(old_schema_indexes))?
+            target_indexes(collection, declaration, exactly, &schema_change)?
         {
             let name = collection.name.clone();
             let index_rules = index::IndexRules::for_schema(view, collection.schema())?;
@@ -338,28 +342,38 @@ struct TargetIndexes {
     drop_others: bool,
 }
 
-/// The indexes that a declaration calls for; `None` if they stay unchanged. `old_schema_indexes` is set if the schema
-/// changes, and holds the indexes that the previous schema required.
+/// Whether a declaration changes a collection's schema.
+enum SchemaChange {
+    Unchanged,
+    /// `old_indexes` are the indexes that the previous schema required.
+    Changed {
+        old_indexes: Vec<IndexSpec>,
+    },
+}
+
+/// The indexes that a declaration calls for; `None` if they stay unchanged.
 fn target_indexes(
     collection: &Collection,
     declaration: &Declaration,
     exactly: bool,
-    old_schema_indexes: Option<Vec<IndexSpec>>,
+    schema_change: &SchemaChange,
 ) -> Result<Option<TargetIndexes>> {
     let required = schema_indexes(collection);
     let has_failed_index = required
         .iter()
         .any(|spec| collection.indexes.iter().any(|index| index.is_failed() && index.definition.name() == spec.name));
-    if declaration.indexes.is_none() && old_schema_indexes.is_none() && !has_failed_index {
+    let schema_changed = matches!(schema_change, SchemaChange::Changed { .. });
+    if declaration.indexes.is_none() && !schema_changed && !has_failed_index {
         return Ok(None);
     }
     let mut specs = index::check_all(declaration.indexes.as_deref().unwrap_or_default())?;
     let is_missing = |specs: &[IndexSpec], name: &str| !specs.iter().any(|spec| spec.name == name);
-    if let Some(old_schema_indexes) = old_schema_indexes.as_ref().filter(|_| !exactly || declaration.indexes.is_none())
+    if let SchemaChange::Changed { old_indexes } = schema_change
+        && (!exactly || declaration.indexes.is_none())
     {
         // Existing indexes stay, except those that only the previous schema required.
         for spec in collection.indexes.iter().map(index::Index::spec) {
-            if is_missing(&specs, &spec.name) && is_missing(old_schema_indexes, &spec.name) {
+            if is_missing(&specs, &spec.name) && is_missing(old_indexes, &spec.name) {
                 specs.push(spec);
             }
         }
@@ -369,7 +383,7 @@ fn target_indexes(
             specs.push(spec);
         }
     }
-    let drop_others = old_schema_indexes.is_some() || (exactly && declaration.indexes.is_some());
+    let drop_others = schema_changed || (exactly && declaration.indexes.is_some());
     Ok(Some(TargetIndexes { specs: index::check_all(&specs)?, drop_others }))
 }
 

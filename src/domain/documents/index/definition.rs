@@ -73,19 +73,23 @@ impl IndexedField {
     }
 }
 
-/// The rules for new indexes: the fields that they order by time. `None` while some member of the cluster could not read such
-/// an index.
-#[derive(Clone, Debug, Default)]
-pub(in crate::documents) struct IndexRules(Option<Vec<Vec<Segment>>>);
+/// The rules by which new indexes are created. They depend on the cluster's feature level.
+#[derive(Clone, Debug)]
+pub(in crate::documents) enum IndexRules {
+    /// Some member of the cluster could not read an index that orders by time, so datetimes are indexed as strings.
+    Legacy,
+    /// The fields `datetimes` are ordered by time, and partial indexes are marked as using the current filter rules.
+    Current { datetimes: Vec<Vec<Segment>> },
+}
 
 impl IndexRules {
     /// The rules for a collection with this schema, at the cluster's feature level.
     pub(in crate::documents) fn for_schema(view: &View, schema: Option<&Schema>) -> Result<Self> {
         let level = features::MOMENTS.to_be_bytes();
         if view.records(features::SCOPE, &level, None, 1)?.is_empty() {
-            return Ok(Self(None));
+            return Ok(Self::Legacy);
         }
-        Ok(Self(Some(schema.map(|schema| schema.datetimes().to_vec()).unwrap_or_default())))
+        Ok(Self::Current { datetimes: schema.map(|schema| schema.datetimes().to_vec()).unwrap_or_default() })
     }
 
     /// The stored form of a declared field.
@@ -96,11 +100,17 @@ impl IndexRules {
 
     /// The stored form of a declared filter.
     pub(super) fn filter(&self, filter: String) -> String {
-        if self.0.is_some() && !filter.is_empty() { format!("{CURRENT_RULES_MARK}{filter}") } else { filter }
+        match self {
+            Self::Current { .. } if !filter.is_empty() => format!("{CURRENT_RULES_MARK}{filter}"),
+            Self::Current { .. } | Self::Legacy => filter,
+        }
     }
 
     fn is_datetime_field(&self, path: &[Segment]) -> bool {
-        self.0.iter().flatten().any(|datetime| datetime.as_slice() == path)
+        match self {
+            Self::Legacy => false,
+            Self::Current { datetimes } => datetimes.iter().any(|datetime| datetime.as_slice() == path),
+        }
     }
 
     /// Whether an existing index can be kept, as opposed to being rebuilt under these rules. A unique index is always
@@ -110,7 +120,7 @@ impl IndexRules {
             Path::Member(path) => self.is_datetime_field(path) == index.datetimes.contains(path),
             _ => true,
         };
-        self.0.is_none()
+        matches!(self, Self::Legacy)
             || index.text.is_some()
             || index.definition.unique > 0
             || index.fields.iter().all(is_same)

@@ -52,12 +52,20 @@ pub(super) struct AffectedCounts {
     pub(super) hidden: u64,
 }
 
+/// What causes a deletion.
+#[derive(Clone, Copy)]
+pub(super) enum Initiator<'a> {
+    /// A request, whose caller's permissions limit the cascade.
+    Caller(&'a Actor),
+    /// A retention policy. There is no caller, so no permissions are checked.
+    Retention,
+}
+
 /// Authorises the effects of a deletion on the documents that refer to the deleted ones.
 pub(super) struct Cascade<'a> {
     view: &'a View,
-    /// `None`: the documents have expired by a retention policy, and there is no caller.
-    actor: Option<&'a Actor>,
-    /// Whether the actor administers the collection from which it deletes.
+    initiator: Initiator<'a>,
+    /// Whether the caller administers the collection from which it deletes. Always true for a retention policy.
     administers: bool,
     origin: &'a Collection,
     /// The collections that may be reached, by the scopes of their documents.
@@ -69,14 +77,19 @@ pub(super) struct Cascade<'a> {
 impl<'a> Cascade<'a> {
     pub(super) fn new(
         view: &'a View,
-        actor: Option<&'a Actor>,
+        initiator: Initiator<'a>,
         origin: &'a Collection,
         collections: &'a BTreeMap<u32, Collection>,
     ) -> Result<Self> {
-        let administers = actor.map_or(Ok(true), |actor| access::administers(view, actor, origin.name()))?;
+        let administers = match initiator {
+            Initiator::Caller(actor) => access::administers(view, actor, origin.name())?,
+            Initiator::Retention => true,
+        };
         let mut permissions = BTreeMap::new();
         let mut guards = Vec::new();
-        if let Some(actor) = actor.filter(|_| !collections.is_empty()) {
+        if let Initiator::Caller(actor) = initiator
+            && !collections.is_empty()
+        {
             for (scope, other) in collections {
                 // `None` if the permission is denied; else the guard on the grant, if one is needed.
                 let authorise = |needed| match access::check_indirect(view, actor, other.name(), needed) {
@@ -95,7 +108,7 @@ impl<'a> Cascade<'a> {
             }
             guards.push(policy::unchanged(view));
         }
-        Ok(Self { view, actor, administers, origin, collections, permissions, guards })
+        Ok(Self { view, initiator, administers, origin, collections, permissions, guards })
     }
 
     fn permissions(&self, key: &Key) -> Option<&Permissions> {
@@ -117,7 +130,7 @@ impl<'a> Cascade<'a> {
         if self.administers {
             return Ok(());
         }
-        let Some(actor) = self.actor else { return Ok(()) };
+        let Initiator::Caller(actor) = self.initiator else { return Ok(()) };
         let Some(Permissions { may_read, may_write, row_filter }) = self.permissions(referrer) else { return Ok(()) };
         let is_visible = match (row_filter, self.view.record(referrer)?) {
             _ if !may_read => false,
@@ -192,7 +205,7 @@ impl<'a> Cascade<'a> {
 
     /// Why the deletion may cascade into a collection, as recorded in the audit trail.
     fn allowed_by(&self, collection: &str) -> &'static str {
-        let Some(actor) = self.actor else { return "reference" };
+        let Initiator::Caller(actor) = self.initiator else { return "reference" };
         let principal = actor.principal();
         match actor.allowed_by(collection) {
             "owner" => "owner",

@@ -7,7 +7,7 @@ use meshstore_api::{
 use meshstore_core::View;
 
 use super::{
-    cascade_permissions::Cascade,
+    cascade_permissions::{Cascade, Initiator},
     check_revision, find_matches, parse_required_filter,
     target::{KEY_OVERHEAD, Target},
 };
@@ -37,7 +37,7 @@ pub fn delete_documents(
     let target = Target::open(view, actor, name)?;
     let found = find_matches(view, &target, &matcher, limit)?;
     found.iter().try_for_each(|(key, record)| check_revision(view, &target, key, record, if_revision))?;
-    delete_records(view, target, Some(actor), &found)
+    delete_records(view, target, Initiator::Caller(actor), &found)
 }
 
 /// The write that deletes these documents if they are unchanged, and rewrites their `setNull` referrers; `None` if there are
@@ -45,7 +45,7 @@ pub fn delete_documents(
 fn delete_records(
     view: &View,
     mut target: Target,
-    actor: Option<&Actor>,
+    initiator: Initiator<'_>,
     found: &[(Key, Record)],
 ) -> Result<(Option<Write>, u64)> {
     if found.is_empty() {
@@ -59,7 +59,7 @@ fn delete_records(
     let roots: Vec<Key> = found.iter().map(|(key, _)| key.clone()).collect();
     let collection = target.collection.clone();
     let collections = schema::referring_collections(view, &collection)?;
-    let mut cascade = Cascade::new(view, actor, &collection, &collections)?;
+    let mut cascade = Cascade::new(view, initiator, &collection, &collections)?;
     let effects = schema::deletion_effects(view, &collections, &roots, |source, deleted, referrer| {
         cascade.check(source, deleted, referrer)
     })?;
@@ -76,7 +76,7 @@ fn delete_records(
 pub fn may_delete_hidden(view: &View, actor: &Actor, name: &str) -> Result<bool> {
     let collection = Collection::existing(view, &actor.full_name(name)?)?;
     let collections = schema::referring_collections(view, &collection)?;
-    Ok(!Cascade::new(view, Some(actor), &collection, &collections)?.hidden_scopes().is_empty())
+    Ok(!Cascade::new(view, Initiator::Caller(actor), &collection, &collections)?.hidden_scopes().is_empty())
 }
 
 /// Deletes documents that have expired by a retention policy. There is no caller whose permissions would matter. Errors:
@@ -87,7 +87,8 @@ pub(in crate::documents) fn expire(
     found: &[(Key, Record)],
 ) -> Result<Option<Write>> {
     let owner = collection.owner().to_owned();
-    delete_records(view, Target::without_access_check(collection, &owner), None, found).map(|(write, _)| write)
+    let target = Target::without_access_check(collection, &owner);
+    delete_records(view, target, Initiator::Retention, found).map(|(write, _)| write)
 }
 
 /// Adds to a deletion the writes of the documents that lose a reference.

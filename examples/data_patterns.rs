@@ -47,8 +47,8 @@ pub async fn run(client: &Client, out: &mut (dyn Write + Send)) -> Done {
     versions(client, out).await
 }
 
-/// Readings by sensor and time: one index answers "the last minutes of this sensor", already sorted. Each reading is deleted
-/// 30 days after it was written.
+/// Readings indexed by sensor and time: one index serves the query "the last minutes of this sensor", already sorted.
+/// Each reading is deleted 30 days after it was written.
 async fn time_series(client: &Client, out: &mut (dyn Write + Send)) -> Done {
     let readings = client.broker("weather").collection("readings");
     let by_sensor = IndexSpec::of([SortField::ascending("sensor"), SortField::descending("at")]);

@@ -115,7 +115,7 @@ impl Library {
         self.tools.read_modify_write(name, put).await.map(drop)
     }
 
-    /// All borrowers of a tool so far, the first one first.
+    /// All borrowers of a tool so far, oldest first.
     async fn borrowers(&self, name: &str) -> Result<Vec<String>, Error> {
         let mut borrowers = Vec::new();
         for version in self.storage.history(name, TOOLS.into()).await?.into_iter().rev() {

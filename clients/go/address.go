@@ -7,11 +7,11 @@ import (
 	pb "meshstore/meshstorev1"
 )
 
-// qualifiedAddress is the address of a node whose name was taken by a node of another mesh. That of every other node is its name.
+// qualifiedAddress is the address of a node whose name was taken by a node of another mesh. Every other node's address is its name.
 func qualifiedAddress(mesh, node string) string { return mesh + "/" + node }
 
-// addressOf returns the address that a receiver stands for in a mesh, which may be "". It is for the calls in which the node cannot
-// resolve it.
+// addressOf resolves a receiver name to an address within a mesh, which may be "". It is used for calls in which the server cannot
+// resolve the name.
 func (c *Client) addressOf(ctx context.Context, mesh, receiver string) (string, error) {
 	if mesh == "" || receiver == "" {
 		return receiver, nil
@@ -33,14 +33,14 @@ func (c *Client) nodeIDAt(ctx context.Context, address string) (string, error) {
 	outside := c.WithRead(Linearizable())
 	outside.transaction = nil
 	shown, err := pb.NewTopologyClient(outside).ShowNode(ctx, &pb.ShowNodeRequest{NodeName: address})
-	// No node has a name that is too long.
+	// ErrInvalidArgument means that the name is too long, so no node has it.
 	if errors.Is(err, ErrNotFound) || errors.Is(err, ErrInvalidArgument) {
 		return "", nil
 	}
 	return shown.GetNode().GetNodeId(), err
 }
 
-// joinByAddress joins under the node's name, or else under its qualified address. It returns the address that has worked.
+// joinByAddress joins under the node's name, or else under its qualified address. It returns the address that succeeded.
 func joinByAddress(mesh, node string, join func(address string) (*pb.JoinPresenceResponse, error)) (*pb.JoinPresenceResponse, string, error) {
 	joined, byName := join(node)
 	if !isWrongAddress(byName) {

@@ -60,7 +60,7 @@ type call struct {
 	mayHaveApplied bool
 }
 
-// failure is what went wrong at one endpoint.
+// failure records the failed attempts at one endpoint.
 type failure struct {
 	endpoint *endpoint
 	count    int
@@ -175,7 +175,7 @@ func (c *call) attemptContext(to *endpoint) (context.Context, context.CancelFunc
 	}
 }
 
-// canFinish asks a node whether it is alive, and able to finish this call.
+// canFinish probes a node, and reports whether it is alive and able to finish this call.
 func (c *call) canFinish(ctx context.Context, to *endpoint, timeout time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -221,7 +221,7 @@ func (c *call) failureAt(endpoint *endpoint) *failure {
 	return nil
 }
 
-// record notes that the latest attempt has failed, and what that says about its node.
+// record records the failure of the latest attempt, and updates the health of its node and the presumed leader.
 func (c *call) record(err *Error) {
 	c.mayHaveApplied = c.mayHaveApplied || c.method.writes && err.MayHaveApplied
 	failed := c.failureAt(c.last)
@@ -248,7 +248,7 @@ func (c *call) record(err *Error) {
 	} else {
 		c.last.markAlive()
 	}
-	// A leader that finishes nothing may have lost its quorum without knowing it.
+	// A leader that completes no requests may have lost its quorum without knowing it.
 	if err.Kind == ErrUnavailable || err.Kind == ErrUnknownOutcome || err.Kind == context.DeadlineExceeded {
 		cluster.forgetLeader(c.last)
 		cluster.refreshIfDue()
@@ -258,7 +258,7 @@ func (c *call) record(err *Error) {
 	}
 }
 
-// fallsBackAfter reports whether the call ends with this error, so that its caller can do without it.
+// fallsBackAfter reports whether the call ends with this error, so that its caller can fall back to an older RPC.
 func (c *call) fallsBackAfter(err *Error) bool {
 	return c.client.hasFallback && !c.mayHaveApplied && isUnknownCall(err)
 }
@@ -272,7 +272,7 @@ func (c *call) waitToRetry(err *Error) *Error {
 	case c.fallsBackAfter(err):
 		return c.finalError(err)
 	case c.mayHaveApplied && c.repeatable && isUnknownCall(err):
-		// Only a newer node can tell the outcome of the earlier attempt.
+		// Only a newer node can report the outcome of the earlier attempt.
 	case c.mayGetNewCredentials(err):
 		if deadline, _ := c.ctx.Deadline(); wait > time.Until(deadline) {
 			return c.finalError(err)
@@ -321,8 +321,8 @@ func (c *call) allNodesFailedLike(err *Error) bool {
 	if c.client.only != nil {
 		return true
 	}
-	// A node that is down may come back with the changes that a watch needs, or be the one with the right address. But it will be
-	// stale, and have lost its page cursors.
+	// A node that is down may come back with the changes that a watch needs, or be the one with the right address. Waiting for it
+	// does not help with the other errors: it will be stale, and will have lost its page cursors.
 	waitForOthers := err.Kind == ErrNoLongerCovered || err.aboutAddress()
 	for _, endpoint := range c.client.cluster.all() {
 		failure := c.failureAt(endpoint)

@@ -33,7 +33,7 @@ func (c *cleanups) add(run func()) (remove func(), ok bool) {
 	}, true
 }
 
-// run runs all cleanups at once, and waits for them for at most closeTimeout.
+// run runs all cleanups concurrently, and waits for them for at most closeTimeout.
 func (c *cleanups) run() {
 	c.mu.Lock()
 	pending := c.pending

@@ -10,9 +10,9 @@
 // A [Client] finds the leader, and retries each call until its deadline. It deduplicates writes through a session, so that none is
 // executed twice. A write whose outcome cannot be determined fails with [ErrUnknownOutcome].
 //
-// An [EngineRunner] runs a mesh node: it keeps the node present through outages, advertises its services, forwards the mail of other
-// nodes, and hands its own to a [Handler]. A [MailboxRunner] does the last for any [Mailbox]. An [Engine] is a single presence of a
-// node, for programs with their own loop.
+// An [EngineRunner] runs a mesh node: it keeps the node present through outages, advertises its services, forwards the mail of
+// other nodes, and hands its own mail to a [Handler]. A [MailboxRunner] runs a handler for any [Mailbox]. An [Engine] is a single
+// presence of a node, for programs with their own loop.
 //
 // RPCs without a method here are available in package meshstorev1, whose generated clients accept a Client as their connection.
 package meshstore
@@ -42,9 +42,9 @@ type Client struct {
 	fence       *pb.Fence
 	only        *endpoint
 	transaction *Tx
-	// mesh is the mesh of the engine that the client belongs to, if any. Receivers stand for the nodes of that mesh.
+	// mesh is the mesh of the engine that the client belongs to, if any. Receiver names are resolved within that mesh.
 	mesh string
-	// hasFallback makes a call fail at once at a node that does not know it, instead of waiting for a newer one.
+	// hasFallback makes a call fail immediately if a node does not implement it, instead of retrying until a newer node responds.
 	hasFallback bool
 	// invalid is the validation error of a setting, if any.
 	invalid error
@@ -193,7 +193,7 @@ func (c *Client) withoutFence() *Client {
 	return &changed
 }
 
-// withTimeToWait returns a client for a call that waits this long for an event.
+// withTimeToWait returns a client whose deadline is extended by wait, for a long poll.
 func (c *Client) withTimeToWait(wait time.Duration) *Client {
 	return c.WithDeadline(clamp(c.deadline+wait, 0, maxDeadline))
 }

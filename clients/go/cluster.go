@@ -17,7 +17,8 @@ const (
 	// refreshInterval is how often an active client refreshes the member list and measures round-trip times.
 	refreshInterval = 5 * time.Second
 	// fastRefreshInterval applies to the first refreshes, which stabilise the round-trip estimates, and while fewer than
-	// fewEndpoints are known: a new cluster grows quickly, and the client would lose it if these few went away.
+	// fewEndpoints are known: a new cluster grows quickly, and the client would lose contact with it if the few known nodes went
+	// away.
 	fastRefreshInterval = time.Second
 	fastRefreshes       = 3
 	fewEndpoints        = 3
@@ -45,7 +46,8 @@ type cluster struct {
 	active []*endpoint
 	byID   map[uint64]*endpoint
 	id     string
-	// members is the latest member list. term and appliedIndex are those of the node when it reported the list.
+	// members is the latest member list. appliedIndex is the applied index of the node that reported it, and term is the latest
+	// term in which a node reported a leader.
 	members            []*pb.Member
 	term, appliedIndex uint64
 	leader             *endpoint
@@ -136,7 +138,8 @@ func (c *cluster) discover(ctx context.Context) *Error {
 }
 
 // refreshIfDue polls the member list in the background. That is done even while all calls succeed, since every node that the client
-// knows may eventually be replaced. At first it asks every node; later one node in rotation, and those that do not respond.
+// knows may eventually be replaced. At first it probes every node. Later it probes one node in rotation, and all unresponsive
+// nodes.
 func (c *cluster) refreshIfDue() {
 	now, due := time.Since(c.created), c.nextRefresh.Load()
 	if int64(now) < due {
@@ -244,7 +247,7 @@ func (c *cluster) learn(from *endpoint, status *pb.StatusResponse) {
 		if !contains(c.configured, c.byID[member.NodeId]) {
 			reported, err := c.endpointAtLocked(member.ClientAddress)
 			if err != nil {
-				// The other nodes forward to this one.
+				// Skip a member with an unusable address: the other nodes forward requests to it.
 				continue
 			}
 			c.byID[member.NodeId] = reported
@@ -342,8 +345,8 @@ func (c *cluster) disconnect() {
 	}
 }
 
-// nearest chooses among endpoints. It prefers those without a cooldown, then those with the fewest failures, then the shortest
-// round trip. Among those that are about equally near it chooses at random.
+// nearest chooses among endpoints. It prefers endpoints that are not cooling down, then the fewest failures, then the shortest
+// round-trip time. It chooses at random among endpoints that are about equally near.
 func nearest(endpoints []*endpoint, failures func(*endpoint) int) *endpoint {
 	type candidate struct {
 		*endpoint

@@ -10,17 +10,17 @@ import (
 
 const (
 	defaultPrefetch = 64
-	// maxHold is how long a consumer keeps a prefetched message from other consumers, or an acknowledgement from the store.
+	// maxHold is the longest time for which a consumer buffers a prefetched message or defers an acknowledgement.
 	maxHold = 250 * time.Millisecond
-	// flushDelay gives a slow handler the time to ask for its next message, and so to send its acknowledgement with that call.
+	// flushDelay gives a slow handler time to request its next message, so that its acknowledgement can be sent with that call.
 	flushDelay = 10 * time.Millisecond
 )
 
 // Consumer hands out the messages of a mailbox one at a time, but claims and acknowledges them in batches. It is meant for one
 // handler: give each goroutine its own. Close it when the handler stops.
 //
-// It prefetches only as many messages as the handler gets through in 250 ms, and gives back those that have waited for longer.
-// Acknowledgements are deferred for at most as long, so after a crash the messages of the last moment are delivered again.
+// It prefetches only as many messages as the handler processes in 250 ms, and releases messages that have been buffered for longer.
+// Acknowledgements are also deferred for at most 250 ms, so the messages handled just before a crash are redelivered.
 type Consumer struct {
 	mailbox  *Mailbox
 	prefetch int
@@ -31,11 +31,11 @@ type Consumer struct {
 	receiving, flushing semaphore
 
 	mu sync.Mutex
-	// window is the number of messages that the next call asks for.
+	// window is the number of messages that the next call requests.
 	window int
 	// batch is nil while the consumer waits for messages.
 	batch *batch
-	// acknowledged and unseen are the claims that are yet to be acknowledged and released in the store.
+	// acknowledged holds the claims that are waiting to be acknowledged in the store, and unseen the claims waiting to be released.
 	acknowledged, unseen []*pb.Claim
 	flushScheduled       bool
 	lost                 int
@@ -43,17 +43,17 @@ type Consumer struct {
 
 // batch is the messages of one response.
 type batch struct {
-	// buffer has those that were not handed out yet.
+	// buffer holds the messages that have not been handed out yet.
 	buffer []*pb.Delivery
 	// isFull is set if the response filled the window.
 	isFull bool
-	// timer gives up the batch at the time due.
+	// timer releases the rest of the batch when due is reached.
 	timer   *time.Timer
 	due     time.Time
 	givenUp bool
 }
 
-// Consumer returns a consumer that claims up to prefetch messages at a time, at most 1,000. With 0 it is 64.
+// Consumer returns a consumer that claims up to prefetch messages at a time, at most 1,000. 0 selects the default of 64.
 func (m *Mailbox) Consumer(prefetch int) (*Consumer, error) {
 	if prefetch < 0 || prefetch > maxBatch {
 		return nil, invalid("prefetch", "must be from 1 to %d, or 0 for the default, is %d", maxBatch, prefetch)
@@ -79,7 +79,7 @@ func (m *Mailbox) Consumer(prefetch int) (*Consumer, error) {
 	return c, nil
 }
 
-// Receive returns the next message. It waits for one until the context ends, also while the cluster cannot be reached.
+// Receive returns the next message. It waits for one until the context ends, even while the cluster is unreachable.
 //
 // Finish the delivery with Consumer.Ack, or with one of its own methods, which take effect at once.
 func (c *Consumer) Receive(ctx context.Context) (*Delivery, error) {
@@ -107,8 +107,8 @@ func (c *Consumer) Receive(ctx context.Context) (*Delivery, error) {
 	}
 }
 
-// Ack deletes the message with the next call that the consumer makes, within 250 ms. It does not wait for that, so a claim that has
-// ended is no error; see Lost. For an effect that must happen exactly once, use Delivery.Ack with ops.
+// Ack deletes the message with the next call that the consumer makes, within 250 ms. It does not wait for that call, so a lost
+// claim is not reported as an error; see Lost. For an effect that must happen exactly once, use Delivery.Ack with ops.
 func (c *Consumer) Ack(delivery *Delivery) error {
 	if delivery.check() != nil || delivery.mailbox.name != c.mailbox.name {
 		return invalid("delivery", "must have been received from the mailbox %s", c.mailbox.name)
@@ -132,8 +132,8 @@ func (c *Consumer) Lost() int {
 	return c.lost
 }
 
-// Close sends the deferred acknowledgements, and gives back the prefetched messages. A Receive that waits ends with ErrClosed. If
-// Close fails, it can be called again. Closing the client or the engine also closes its consumers.
+// Close sends the deferred acknowledgements, and releases the prefetched messages. A blocked Receive returns ErrClosed. If Close
+// fails, it can be called again. Closing the client or the engine also closes its consumers.
 func (c *Consumer) Close() error {
 	c.ending.end(errorf(ErrClosed, "the consumer of %s is closed", c.mailbox.name))
 	c.receiving.acquire(context.Background())
@@ -217,7 +217,7 @@ func (c *Consumer) takeBuffered() *pb.Delivery {
 func (c *Consumer) refill(ctx context.Context) (*pb.Delivery, error) {
 	began := time.Now()
 	var response *pb.ConsumeResponse
-	// The release comes first, so that later messages do not overtake those that were given back.
+	// Release first, so that later messages do not overtake the released ones.
 	err := retryWhileUnavailable(ctx, func() error { return c.flushUnseen(ctx) })
 	if err == nil {
 		response, err = c.consume(ctx)
@@ -264,7 +264,7 @@ func (c *Consumer) consume(ctx context.Context) (*pb.ConsumeResponse, error) {
 	defer c.mu.Unlock()
 	c.lost += len(response.GetLost())
 	if err != nil {
-		// They may have arrived, but sending them twice is harmless.
+		// The acknowledgements may have arrived, but sending them twice is harmless.
 		c.acknowledged = append(c.acknowledged, acknowledged...)
 	}
 	if isUnknownCall(err) {
@@ -302,7 +302,7 @@ func (c *Consumer) giveUpBatch() {
 	}
 }
 
-// scheduleFlush makes sure that the waiting claims are sent soon, even if Receive is never called again. The caller holds mu.
+// scheduleFlush makes sure that the pending claims are sent soon, even if Receive is never called again. The caller holds mu.
 func (c *Consumer) scheduleFlush() {
 	if c.flushScheduled || len(c.acknowledged)+len(c.unseen) == 0 {
 		return
@@ -316,14 +316,15 @@ func (c *Consumer) scheduleFlush() {
 	})
 }
 
-// flushInBackground leaves a permanent error to the next Receive or Close, which sends the same claims.
+// flushInBackground flushes, retrying during an outage. It ignores a permanent error: the next Receive or Close sends the same
+// claims, and reports it.
 func (c *Consumer) flushInBackground() {
 	if c.err() == nil {
 		_ = retryWhileUnavailable(c.ending.life, c.flush)
 	}
 }
 
-// flush sends all waiting acknowledgements, and releases all messages that were given back.
+// flush sends all pending acknowledgements and releases.
 func (c *Consumer) flush() error {
 	life := c.mailbox.client.life
 	err := c.flushAcknowledged(life)
@@ -355,7 +356,7 @@ func (c *Consumer) flushUnseen(ctx context.Context) error {
 	})
 }
 
-// drain sends the claims of a queue until it is empty. Those of a failed call stay in it.
+// drain sends the claims of a queue until it is empty. The claims of a failed call stay in the queue.
 func (c *Consumer) drain(ctx context.Context, queue *[]*pb.Claim, send func([]*pb.Claim) error) error {
 	if !c.flushing.acquire(ctx) {
 		return c.mailbox.client.interruption(ctx)
@@ -377,7 +378,7 @@ func (c *Consumer) drain(ctx context.Context, queue *[]*pb.Claim, send func([]*p
 	}
 }
 
-// takeClaims removes as many claims from the front of a queue as one request may have: at most maxBatch, each of another message.
+// takeClaims removes as many claims from the front of a queue as fit into one request: at most maxBatch, all for distinct messages.
 func takeClaims(queue *[]*pb.Claim) []*pb.Claim {
 	var taken []*pb.Claim
 	ids := map[string]bool{}
@@ -392,7 +393,7 @@ func takeClaims(queue *[]*pb.Claim) []*pb.Claim {
 	return taken
 }
 
-// semaphore is a mutex for which one can stop waiting.
+// semaphore is a mutex whose acquisition can be cancelled.
 type semaphore chan struct{}
 
 func newSemaphore() semaphore { return make(semaphore, 1) }

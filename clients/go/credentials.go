@@ -18,25 +18,26 @@ const (
 	startPause   = 50 * time.Millisecond
 )
 
-// credentials are what a connection is opened with. They never change; a rotation makes new ones.
+// credentials are the TLS settings and token that a connection is opened with. They are immutable; a rotation creates new ones.
 type credentials struct {
 	tls   *tls.Config
 	token string
 }
 
 // credentialProvider keeps the credentials of a client up to date. It reads their files in the background, and immediately after an
-// authentication failure. Content that cannot be used, such as a new certificate paired with the old key, leaves the previous one
-// in use.
+// authentication failure. Content that cannot be used, such as a new certificate paired with the old key, leaves the previous
+// credentials in use.
 type credentialProvider struct {
 	config  Config
 	current atomic.Pointer[credentials]
 	// changedAt is when a change of the files was last noticed.
 	changedAt atomic.Pointer[time.Time]
-	// reloads takes a channel, and closes it when the files have been read. It is nil if there are none to read.
+	// reloads carries reload requests. Each is a channel that is closed once the files have been read. reloads is nil if there are
+	// no files to reload.
 	reloads chan chan struct{}
 	// problem says why the files, as last read, cannot be used.
 	problem atomic.Pointer[string]
-	// files, and pemInUse, from which the current TLS settings were made, belong to the goroutine that reloads.
+	// files and pemInUse are owned by the reloading goroutine. pemInUse is the source of the current TLS settings.
 	files    credentialFiles
 	pemInUse [3]string
 }
@@ -66,7 +67,7 @@ func startCredentialProvider(life context.Context, config Config) (*credentialPr
 	return p, nil
 }
 
-// isDueToRotation reports whether a rotation may have caused this error of an attempt, so that the next may succeed. A node checks
+// isDueToRotation reports whether a rotation may have caused an attempt's error, so that a retry may succeed. A node checks
 // credentials before it executes anything, so a refused attempt can always be repeated.
 func (p *credentialProvider) isDueToRotation(ctx context.Context, err *Error, began time.Time) bool {
 	if p.reloads == nil || err.Kind != ErrUnauthenticated && err.Field != "ca" {
@@ -150,7 +151,7 @@ func (p *credentialProvider) update() error {
 	return tokenErr
 }
 
-// token never puts the token into an error.
+// token returns the configured token. Its errors never contain the token.
 func (p *credentialProvider) token() (string, error) {
 	token := p.config.Token
 	if p.config.TokenFile != "" {

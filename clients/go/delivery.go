@@ -23,14 +23,14 @@ type Delivery struct {
 	Message
 	// Envelope is the zero value if the message has none. Changing it does not change what Relay and Forward pass on.
 	Envelope Envelope
-	// Count is how often the message was delivered: 1 at first.
+	// Count is how many times the message was delivered, including this delivery.
 	Count int
 	// Arrived is when the message was stored, by the clock of the leader.
 	Arrived time.Time
 
 	mailbox *Mailbox
 	claimed *pb.Delivery
-	// settled is shared by all copies, so that a runner does not settle what its handler has.
+	// settled is shared by all copies, so that a runner does not settle a message that its handler has already settled.
 	settled *atomic.Bool
 }
 
@@ -65,7 +65,7 @@ func (d *Delivery) replyOp(content []byte, headers map[string]string) Op {
 	return MailOp(Mail{From: d.mailbox.name, To: d.Envelope.ReplyTo, Content: content, Envelope: envelope})
 }
 
-// Ack deletes the message, and applies the ops in the same transaction. So their effect happens exactly once. See Mailbox.Ack.
+// Ack deletes the message, and applies the ops in the same transaction, so that they take effect exactly once. See Mailbox.Ack.
 func (d *Delivery) Ack(ctx context.Context, ops ...Op) error {
 	if err := d.check(); err != nil {
 		return err
@@ -81,7 +81,7 @@ func (d *Delivery) Relay(ctx context.Context, to string, ops ...Op) error {
 
 // RelayOptions change a message that is relayed.
 type RelayOptions struct {
-	// Headers are added to those of the envelope, and replace those with the same names.
+	// Headers are added to the envelope, replacing existing headers with the same names.
 	Headers map[string]string
 	// Delay is how long the next delivery is delayed, at most 30 days.
 	Delay time.Duration
@@ -96,8 +96,8 @@ func (d *Delivery) RelayOp(to string, options RelayOptions) Op {
 	return d.forwarding(MailOp(mail))
 }
 
-// Forward is like Relay, but passes on the ID, Content and Timestamp that the delivery has now. Content that you have changed may
-// have at most 1 MiB. A message without an envelope gets none, so its hops are not counted, unless it is larger than that.
+// Forward is like Relay, but sends the delivery's current ID, Content and Timestamp. Changed content is limited to 1 MiB. A message
+// without an envelope is forwarded without one, so its hops are not counted, unless its content exceeds 1 MiB.
 func (d *Delivery) Forward(ctx context.Context, to string, ops ...Op) error {
 	if err := d.check(); err != nil {
 		return err
@@ -120,7 +120,7 @@ func (d *Delivery) forwardOp(to string) Op {
 	return d.forwarding(op)
 }
 
-// forwarding makes the mail of an op the next hop of this message.
+// forwarding marks the mail of an op as the next hop of this message.
 func (d *Delivery) forwarding(op Op) Op {
 	if op.err == nil {
 		op.mail.Forwards = d.claimed.Message.GetId()
@@ -133,7 +133,7 @@ func (d *Delivery) hasUnchangedLargeContent() bool {
 	return large != nil && uint64(len(d.Content)) == large.Size && crc32.Checksum(d.Content, castagnoli) == large.Crc32C
 }
 
-// Nack gives the message back, to be delivered again after the delay. After the mailbox's MaxDeliveries it becomes a dead letter.
+// Nack requeues the message for redelivery after the delay. After the mailbox's MaxDeliveries it becomes a dead letter.
 func (d *Delivery) Nack(ctx context.Context, delay time.Duration) error {
 	milliseconds, err := toMillis("delay", delay)
 	if err != nil {
@@ -159,7 +159,7 @@ func (d *Delivery) nack(ctx context.Context, request *pb.NackRequest) error {
 	return d.mailbox.engine.explain(err)
 }
 
-// Extend lets the claim last this long from now, from 100 ms to 12 h. With 0 the mailbox's settings decide.
+// Extend extends the claim to the given duration from now, from 100 ms to 12 h. 0 selects the mailbox's setting.
 func (d *Delivery) Extend(ctx context.Context, duration time.Duration) error {
 	milliseconds, err := toMillis("duration", duration)
 	if err != nil {
@@ -173,8 +173,8 @@ func (d *Delivery) Extend(ctx context.Context, duration time.Duration) error {
 	return d.mailbox.engine.explain(err)
 }
 
-// TraceContext returns a context whose calls belong to the trace of the message. It returns ctx if the message has no trace context,
-// or if the outgoing gRPC metadata of ctx has a traceparent already. The methods of a delivery use it by themselves.
+// TraceContext returns a context whose calls belong to the trace of the message. It returns ctx if the message has no trace
+// context, or if the outgoing gRPC metadata of ctx has a traceparent already. The methods of a delivery call it automatically.
 func (d *Delivery) TraceContext(ctx context.Context) context.Context {
 	if ctx == nil || d == nil || !validTraceparent.MatchString(d.Envelope.Headers["traceparent"]) {
 		return ctx

@@ -9,7 +9,8 @@ import (
 type Duplicate struct {
 	// Collection is "service.collection".
 	Collection string
-	// Values has the fields of the index, or "_id". Their values are nil if they are long, or if the caller may not see them.
+	// Values maps each field of the index, or "_id", to its value. The values are nil if they are long, or if the caller may not
+	// see them.
 	Values map[string]json.RawMessage
 }
 
@@ -22,7 +23,7 @@ func AsDuplicate(err error) *Duplicate {
 	return refusal.duplicate
 }
 
-// duplicateFrom reads the metadata of an ErrorInfo. It returns nil if that describes no duplicate.
+// duplicateFrom reads the metadata of an ErrorInfo. It returns nil if the metadata describes no duplicate.
 func duplicateFrom(facts map[string]string) *Duplicate {
 	var fields []string
 	if json.Unmarshal([]byte(facts["fields"]), &fields) != nil {

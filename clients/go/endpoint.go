@@ -16,7 +16,7 @@ const (
 	// streamsPerConnection stays below the 64 watches and 100 calls that a node allows on one connection.
 	streamsPerConnection = 48
 	maxResponseBytes     = 64 << 20
-	// unmeasured is the round trip to a node that has not responded yet.
+	// unmeasured is the round-trip time assumed for a node that has not responded yet.
 	unmeasured = time.Hour
 )
 
@@ -65,7 +65,8 @@ func unary(ctx context.Context, connection *grpc.ClientConn, path string, body [
 	return finishUnary(stream, body)
 }
 
-// openUnary is a step of its own, because only a failure in it proves that the request was not sent.
+// openUnary opens the stream of a unary call. It is a separate step, because only a failure here proves that the request was not
+// sent.
 func openUnary(ctx context.Context, connection *grpc.ClientConn, path string, options []grpc.CallOption) (grpc.ClientStream, *Error) {
 	options = append([]grpc.CallOption{grpc.ForceCodec(bytesCodec{})}, options...)
 	stream, err := connection.NewStream(ctx, &grpc.StreamDesc{}, path, options...)
@@ -76,7 +77,7 @@ func openUnary(ctx context.Context, connection *grpc.ClientConn, path string, op
 }
 
 func finishUnary(stream grpc.ClientStream, body []byte) ([]byte, *Error) {
-	// After io.EOF the reason comes from RecvMsg.
+	// If SendMsg returns io.EOF, RecvMsg returns the actual error.
 	if err := stream.SendMsg(&body); err != nil && err != io.EOF {
 		return nil, fromStatus(err)
 	}
@@ -181,7 +182,7 @@ func (e *endpoint) isResponding() bool {
 	return e.failures == 0
 }
 
-// followsLeader reports whether the node had a leader when it was last asked.
+// followsLeader reports whether the node had a leader when it was last probed.
 func (e *endpoint) followsLeader() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()

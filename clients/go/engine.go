@@ -16,15 +16,16 @@ type EngineConfig struct {
 	Mesh, Node string
 	// TTL is how long the node stays present after its process has died, from 1 s to 30 days. Default: 10 s.
 	TTL time.Duration
-	// State is stored as the node's state in JSON, for as long as it is present. With nil none is stored.
+	// State is stored as the node's state in JSON, for as long as it is present. If it is nil, no state is stored.
 	State any
-	// Metric says what makes a path short. Default: ByCost.
+	// Metric is the weight that shortest paths minimise. Default: ByCost.
 	Metric Metric
-	// Claim is how long the engine's claims on messages last. With 0 the settings of its mailbox decide.
+	// Claim is how long the engine's claims on messages last. 0 selects the mailbox's setting.
 	Claim time.Duration
 }
 
-// Engine is a node of a mesh that is present. Many goroutines may use it at once. For one that rejoins by itself, see EngineRunner.
+// Engine is a node of a mesh that is present. It is safe for concurrent use. For an engine that rejoins automatically, see
+// EngineRunner.
 //
 // The presence ends with Close, when another process joins under the same name, when the node is evicted, or when the store has not
 // heard from it for its TTL. Its link reports, state and claims end with it. From then on the store refuses its writes with
@@ -45,20 +46,20 @@ type Engine struct {
 
 	mu    sync.Mutex
 	graph graph
-	// paths is nil until somebody asks for the paths of this graph.
+	// paths caches the paths of the current graph. It is nil until they are first requested.
 	paths *Paths
 	// changed is closed and replaced when the graph changes.
 	changed chan struct{}
 }
 
-// Link is what a node observes about its link to another.
+// Link is the state of a link to a peer, as observed by one node.
 type Link struct {
 	// Peer is the name of the other node.
 	Peer string
 	Up   bool
 	// Latency is 0 if it was not measured.
 	Latency time.Duration
-	// Loss is the share of packets that are lost, from 0 to 1.
+	// Loss is the packet loss rate, from 0 to 1.
 	Loss float64
 }
 
@@ -93,7 +94,8 @@ func (c *Client) JoinConfig(ctx context.Context, config EngineConfig) (*Engine, 
 	loaded := engine.changed
 	go engine.followGraph(joined)
 	go func() {
-		// Only the store's word ends a presence. The fence makes it safe to go on without it.
+		// The engine gives up its presence only when the store confirms that it has ended. Fencing makes it safe to continue until
+		// then.
 		if !c.plain().keepAlive(engine.ending.life, joined.Lease, fromMillis(joined.TtlMs), func(time.Duration) {}) {
 			engine.lose()
 		}
@@ -113,7 +115,7 @@ func (c *Client) JoinConfig(ctx context.Context, config EngineConfig) (*Engine, 
 	return nil, err
 }
 
-// newEngine returns the engine of a presence. The caller renews its lease, and keeps its graph.
+// newEngine returns the engine of a presence. The caller renews its lease, and keeps its graph up to date.
 func (c *Client) newEngine(config EngineConfig, address string, joined *pb.JoinPresenceResponse) *Engine {
 	engine := &Engine{
 		client: c.WithFence(joined.Fence.GetLock(), joined.Fence.GetToken()),
@@ -154,9 +156,9 @@ func (e *Engine) takeNameFromGraph() {
 }
 
 // followGraph keeps the graph current for as long as the engine lives. An engine that can no longer follow it ends, since its paths
-// would be wrong without anybody knowing.
+// would silently become stale.
 func (e *Engine) followGraph(joined *pb.JoinPresenceResponse) {
-	// In this mode a node that is cut off goes on serving the watch.
+	// In this read mode, a partitioned node keeps serving the watch.
 	watch, err := e.client.WithRead(AtLeast(joined.Revision)).watchGraph(e.ending.life, e.meshID)
 	if err != nil {
 		e.ending.end(err)
@@ -201,7 +203,7 @@ func (e *Engine) explain(err error) error {
 	return err
 }
 
-// Name returns the name of the engine's node, as paths and links have it.
+// Name returns the name of the engine's node, as used in paths and links.
 func (e *Engine) Name() string { return e.name }
 
 // Address returns the name of the engine's mailbox, state, presence and grants. It is the node's name, unless a node of another
@@ -215,8 +217,8 @@ func (e *Engine) Done() <-chan struct{} { return e.ending.life.Done() }
 // error that has ended the watch of the graph, such as ErrPermissionDenied.
 func (e *Engine) Err() error { return e.ending.err() }
 
-// Replaced asks the store whether another process is present as this node. An engine that has ended should join again only if
-// not, or two processes keep replacing each other.
+// Replaced reports whether the store has another process present as this node. An engine that has ended should rejoin only if it
+// was not replaced, or else two processes keep replacing each other.
 func (e *Engine) Replaced(ctx context.Context) (bool, error) {
 	shown, err := pb.NewPresenceClient(e.client.plain()).Show(ctx, &pb.ShowPresenceRequest{Node: e.address})
 	if errors.Is(err, ErrNotFound) {
@@ -280,7 +282,7 @@ func (e *Engine) withSender(mail Mail) Mail {
 	return mail
 }
 
-// inMesh ties an op to this mesh, whichever client applies it.
+// inMesh makes an op resolve its receiver in the engine's mesh, regardless of which client applies it.
 func (e *Engine) inMesh(op Op) Op {
 	op.mesh = e.client.mesh
 	return op
@@ -316,10 +318,11 @@ func (e *Engine) SaveState(ctx context.Context, state any) error {
 	return e.explain(err)
 }
 
-// ReportLinks reports up to 1,000 links of this node. Reports about other peers stay. A link carries paths once one of its ends
-// reports it as up, and neither as down. Report as often as you measure: the store drops reports that differ little from the last.
+// ReportLinks reports up to 1,000 links of this node. Earlier reports about other peers are kept. A link is used for paths once one
+// of its ends reports it as up, and neither as down. Report as often as you measure: the store drops reports that differ little
+// from the last.
 //
-// Errors: ErrNotFound if a peer is no node of the mesh. The reports about the other peers are stored all the same.
+// Errors: ErrNotFound if a peer is not a node of the mesh. The reports about the other peers are still stored.
 func (e *Engine) ReportLinks(ctx context.Context, links ...Link) error {
 	if len(links) == 0 {
 		return nil
@@ -362,7 +365,8 @@ func (e *Engine) reportRevision(ctx context.Context, revision uint64, failure *s
 	return e.explain(err)
 }
 
-// Paths returns the shortest paths from this node, without a call. The result does not change: ask again for each decision.
+// Paths returns the shortest paths from this node, computed locally. The result is an immutable snapshot, so call Paths again for
+// each routing decision.
 func (e *Engine) Paths() *Paths {
 	e.mu.Lock()
 	defer e.mu.Unlock()

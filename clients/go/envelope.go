@@ -16,20 +16,20 @@ const (
 	destinationHeader   = "meshstore-destination"
 )
 
-// Envelope is what a message carries besides its content. It stays with the message when that is forwarded. All fields are
-// optional, and each text has at most 255 bytes.
+// Envelope is the metadata of a message. It is preserved when the message is forwarded. All fields are optional, and each string is
+// limited to 255 bytes.
 type Envelope struct {
-	// Headers are up to 64, with 8 KiB in total. Unless traceparent is among them, the node adds the W3C trace context from the
-	// outgoing gRPC metadata of the call.
+	// Headers holds up to 64 headers, with 8 KiB in total. Unless traceparent is among them, the node adds the W3C trace context
+	// from the outgoing gRPC metadata of the call.
 	Headers map[string]string
 	// Origin is the first sender. If it is empty, the node sets it when the message has a Destination or is forwarded.
 	Origin string
 	// Destination is the final receiver. An EngineRunner forwards the message towards it.
 	Destination string
-	// HopLimit is how often the message may be forwarded. After that it arrives as a dead letter. Default: 64 if there is a
+	// HopLimit is how many times the message may be forwarded. After that it arrives as a dead letter. Default: 64 if there is a
 	// Destination, and otherwise no limit.
 	HopLimit int
-	// Hops is how often the message was forwarded.
+	// Hops is how many times the message was forwarded.
 	Hops int
 	// Expires is when the message is deleted instead of delivered. Mail.TTL sets it by the cluster's clock.
 	Expires time.Time

@@ -161,8 +161,8 @@ func (e *Error) aboutAddress() bool {
 	return e.Kind == ErrInvalidArgument && (e.Field == "endpoint" || e.Field == "ca")
 }
 
-// isUnknownCall reports whether a call had no effect because the node is too old to know it. If such a call has a fence, the node
-// rejects that first.
+// isUnknownCall reports whether a call had no effect because the node is too old to implement it. If such a call has a fence, the
+// node rejects the fence first.
 func isUnknownCall(err error) bool {
 	var details *Error
 	if !errors.As(err, &details) || details.MayHaveApplied {
@@ -188,7 +188,7 @@ func unknown(format string, arguments ...any) *Error {
 	return err
 }
 
-// reasons has the kind and the gRPC code for each reason that a node can give.
+// reasons maps each error reason that a node can send to its kind and gRPC code.
 var reasons = map[string]struct {
 	kind error
 	code codes.Code

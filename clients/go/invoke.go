@@ -81,7 +81,7 @@ func (c *Client) invoke(ctx context.Context, method *method, request, response p
 	return nil
 }
 
-// encode returns the bytes of a request with the client's read mode, and notes which node should get it.
+// encode returns the bytes of a request with the client's read mode, and sets the call's routing.
 func (c *call) encode(request proto.Message) ([]byte, error) {
 	request = withRequestID(request)
 	message := request.ProtoReflect()
@@ -132,8 +132,8 @@ func withRequestID(request proto.Message) proto.Message {
 	return request
 }
 
-// withElapsed corrects the times in an encoded request that count from when it is sent, for an attempt that is this late. Decoders
-// take the last value of a field.
+// withElapsed adjusts the relative times in an encoded request by the time elapsed since the call began. It appends the new values,
+// since decoders use the last value of a field.
 func withElapsed(request proto.Message, elapsed time.Duration, body []byte) []byte {
 	var correction proto.Message
 	switch request := request.(type) {
@@ -191,7 +191,7 @@ func (c *Client) NewStream(ctx context.Context, description *grpc.StreamDesc, pa
 	return &convertingStream{ClientStream: stream, client: c, caller: ctx, writes: method.writes}, nil
 }
 
-// convertingStream returns the errors of this package.
+// convertingStream converts the gRPC errors of a stream to the errors of this package.
 type convertingStream struct {
 	grpc.ClientStream
 	client *Client

@@ -79,7 +79,7 @@ func (c *Client) upload(ctx context.Context, message Message) (uint64, error) {
 	return written.Revision, nil
 }
 
-// sendChunks stops at the first failure, whose reason the stream then returns as its response.
+// sendChunks sends the header and the chunks. It stops at the first failure, which the stream's RecvMsg then reports.
 func sendChunks(stream grpc.ClientStream, content []byte, header *pb.LargeMessageHeader) {
 	err := stream.SendMsg(&pb.StoreLargeMessageRequest{Frame: &pb.StoreLargeMessageRequest_Header{Header: header}})
 	for number := uint32(0); err == nil && len(content) > 0; number++ {
@@ -152,7 +152,7 @@ func damaged(how string) *Error {
 	return errorf(ErrUnavailable, "the message was damaged in transit: %s", how)
 }
 
-// withContent fetches the content that a response omitted. It finds none if the message was overwritten or deleted since.
+// withContent fetches the content that a response omitted. found is false if the message was overwritten or deleted since.
 func (c *Client) withContent(ctx context.Context, message StoredMessage) (whole StoredMessage, found bool, err error) {
 	if message.Size == len(message.Content) {
 		return message, true, nil

@@ -60,7 +60,7 @@ func (l Log) list(ctx context.Context, first, last uint64, limit int) ([]LogEntr
 	}
 	request := &pb.ListEntriesRequest{Group: l.group, FirstIndex: first, LastIndex: last}
 	if last == 0 {
-		// To a node 0 means the end of the log.
+		// A node interprets 0 as the end of the log.
 		request.LastIndex = 1
 	}
 	entries, err := collect(limit, func(page *pb.PageRequest) ([]LogEntry, string, error) {
@@ -110,7 +110,8 @@ func (l Log) deleteRange(ctx context.Context, first, last uint64) error {
 	return err
 }
 
-// deleteIndexZero names each entry, since a node of the first release would delete the whole log for a last index of 0.
+// deleteIndexZero deletes the entries at index 0 individually, since a node of the first release would delete the whole log for a
+// last index of 0.
 func (l Log) deleteIndexZero(ctx context.Context) error {
 	entries, err := l.List(ctx, 0, 0)
 	if err != nil || len(entries) == 0 {

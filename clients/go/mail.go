@@ -17,19 +17,21 @@ type Mail struct {
 	// Content is at most 1 MiB.
 	Content  []byte
 	Envelope Envelope
-	// DedupKey is the key of Client.SendOnce. That of a publication applies per sender and subject.
+	// DedupKey is the deduplication key, as in Client.SendOnce. For a publication it is scoped to the sender and the subject.
 	DedupKey string
 	// Delay is how long the first delivery is delayed, at most 30 days.
 	Delay time.Duration
 	// TTL makes the message expire this long after it is sent, wherever it is by then.
 	TTL time.Duration
-	// Service, instead of To, sends an engine's message to the nearest instance of a service of its mesh. ErrNotFound if it has none.
+	// Service, instead of To, sends an engine's message to the nearest instance of a service of its mesh. Sending fails with
+	// ErrNotFound if the service has no instance.
 	Service string
 }
 
-// Receipt says what became of a Mail.
+// Receipt is the result of sending a Mail.
 type Receipt struct {
-	// ID is the ID of the message; for a duplicate, that of the first. The copies of a publication have IDs that begin with it.
+	// ID is the ID of the message; for a duplicate, the ID of the original. The copies of a publication have IDs that begin with
+	// it.
 	ID string
 	// Duplicate is set if nothing was stored, because the DedupKey was used before.
 	Duplicate bool
@@ -86,7 +88,7 @@ func (m Mail) proto() (*pb.Mail, error) {
 	return &pb.Mail{Message: message.proto(), DedupKey: m.DedupKey, Envelope: envelope, DelayMs: delay, TtlMs: ttl, Service: m.Service}, nil
 }
 
-// send sends the mail of a transaction that has nothing else.
+// send sends a transaction that contains only mail.
 func (c *Client) send(ctx context.Context, sorted transaction) ([]Receipt, error) {
 	if sorted.needsCommit() {
 		receipts, err := c.withFallback(sorted.isPlain()).commitForReceipts(ctx, sorted)
@@ -129,7 +131,7 @@ func missingReceipts() error {
 	return &Error{Kind: ErrUnexpected, Message: "the answer does not name every message that was sent", MayHaveApplied: true}
 }
 
-// outgoingMessage converts plain mail.
+// outgoingMessage converts mail for the Send and Ack RPCs; see transaction.isPlain.
 func outgoingMessage(mail *pb.Mail) *pb.OutgoingMessage {
 	return &pb.OutgoingMessage{Message: mail.Message, DedupKey: mail.DedupKey}
 }

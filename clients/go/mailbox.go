@@ -14,11 +14,11 @@ const (
 	maxBatch    = 1000
 )
 
-// Sent says what became of a message that was sent.
+// Sent is the result of sending a message.
 type Sent struct {
-	// ID is the ID of the message; for a duplicate, that of the first.
+	// ID is the ID of the message; for a duplicate, the ID of the original.
 	ID string
-	// Duplicate is set if the message was not stored, because its key was used before.
+	// Duplicate is set if the message was not stored, because its deduplication key was used before.
 	Duplicate bool
 }
 
@@ -39,7 +39,7 @@ func (c *Client) Send(ctx context.Context, message Message) (Sent, error) {
 }
 
 // SendOnce sends a message of up to 1 MiB, unless its sender has used this key for this receiver within the mailbox's DedupWindow.
-// That also holds if the first message was consumed, or came from a process that has ended since.
+// The duplicate is dropped even if the first message was consumed, or came from a process that has ended since.
 func (c *Client) SendOnce(ctx context.Context, key string, message Message) (Sent, error) {
 	if key == "" {
 		return Sent{}, invalid("key", "must not be empty")
@@ -78,20 +78,20 @@ type Mailbox struct {
 }
 
 // Mailbox returns the mailbox of a receiver. It need not be created. If the client has a lease (see WithLease), claims also end
-// with that.
+// with the lease.
 func (c *Client) Mailbox(name string) *Mailbox {
 	return &Mailbox{client: c, name: name, lease: c.lease, abandoned: &abandonedReceives{}}
 }
 
-// WithClaim returns the mailbox with claims that last this long, from 100 ms to 12 h. With 0 its settings decide.
+// WithClaim returns the mailbox with claims that last this long, from 100 ms to 12 h. 0 selects the mailbox's setting.
 func (m *Mailbox) WithClaim(duration time.Duration) *Mailbox {
 	changed := *m
 	changed.claim = duration
 	return &changed
 }
 
-// Receive claims the next message. It waits for one until the context ends, also while the cluster cannot be reached. If it
-// fails, a message that it may have claimed is released.
+// Receive claims the next message. It waits for one until the context ends, even while the cluster is unreachable. If it fails, a
+// message that it may have claimed is released.
 func (m *Mailbox) Receive(ctx context.Context) (*Delivery, error) {
 	deliveries, err := m.ReceiveBatch(ctx, 1)
 	return convertOrFail(deliveries, err, func(deliveries []*Delivery) *Delivery { return deliveries[0] })
@@ -123,7 +123,7 @@ func (m *Mailbox) TryReceive(ctx context.Context, limit int) ([]*Delivery, error
 	return deliveries, m.engine.explain(err)
 }
 
-// life ends with the engine, or else with the client.
+// life returns the context of the mailbox's engine, or of its client if it has no engine.
 func (m *Mailbox) life() context.Context {
 	if m.engine != nil {
 		return m.engine.ending.life
@@ -131,7 +131,7 @@ func (m *Mailbox) life() context.Context {
 	return m.client.life
 }
 
-// receive makes one call. If that is to wait for messages, it also waits for the cluster.
+// receive makes one call. If wait is not 0, it also retries while the cluster is unavailable.
 func (m *Mailbox) receive(ctx context.Context, limit int, wait time.Duration) ([]*Delivery, error) {
 	if limit < 1 || limit > maxBatch {
 		return nil, invalid("limit", "must be from 1 to %d, is %d", maxBatch, limit)
@@ -206,7 +206,7 @@ func (m *Mailbox) delivery(ctx context.Context, claimed *pb.Delivery) (*Delivery
 	return delivery, nil
 }
 
-// newDelivery returns a delivery that lacks large content.
+// newDelivery returns a delivery without fetching large content.
 func (m *Mailbox) newDelivery(claimed *pb.Delivery) *Delivery {
 	return &Delivery{
 		Message: messageFrom(claimed.Message), Envelope: envelopeFrom(claimed.Envelope), Count: int(claimed.DeliveryCount),
@@ -216,7 +216,7 @@ func (m *Mailbox) newDelivery(claimed *pb.Delivery) *Delivery {
 
 // Ack deletes up to 1,000 delivered messages, and applies the ops in the same transaction.
 //
-// Errors, after which nothing is changed: ErrClaimLost; ErrConditionFailed and ErrFull, which leave you the claims.
+// Errors, after which nothing is changed: ErrClaimLost; ErrConditionFailed and ErrFull, after which the messages stay claimed.
 func (m *Mailbox) Ack(ctx context.Context, deliveries []*Delivery, ops ...Op) error {
 	var claims []*pb.Claim
 	for _, delivery := range deliveries {
@@ -255,8 +255,8 @@ func (m *Mailbox) ack(ctx context.Context, claims []*pb.Claim, sorted transactio
 	return err
 }
 
-// route forwards or parks the messages of an engine that are for other nodes: the claimed ones, and optionally those that are next.
-// It reports whether there were any.
+// route forwards or parks the messages of an engine that are for other nodes: the claimed messages and, with includeReady, the next
+// ready ones. It reports whether there were any.
 func (m *Mailbox) route(ctx context.Context, claims []*pb.Claim, includeReady bool) (bool, error) {
 	request := &pb.RouteMailRequest{Mailbox: m.name, Claims: claims, IncludeReady: includeReady}
 	response, err := pb.NewMailboxClient(m.client).Route(ctx, request)

@@ -30,14 +30,14 @@ type MailboxStatus struct {
 	Depth, Ready, Claimed, Delayed, DeadLetters int
 	// OldestAge is how long ago the oldest ready or claimed message arrived.
 	OldestAge time.Duration
-	// Settings are the mailbox's own, or else those of all mailboxes.
+	// Settings are the mailbox's own, or else the defaults for all mailboxes.
 	Settings MailboxSettings
 }
 
-// MailboxReport is the status of a mailbox, and what it has held back and discarded.
+// MailboxReport is the status of a mailbox, with the counts of its blocked and discarded messages.
 type MailboxReport struct {
 	MailboxStatus
-	// Blocked counts those of the Delayed messages that wait for an earlier one with their ordering key.
+	// Blocked is how many of the Delayed messages are waiting for an earlier message with the same ordering key.
 	Blocked int
 	// Dropped counts the messages that were deleted because the mailbox had more than MaxMessages.
 	Dropped uint64
@@ -50,9 +50,9 @@ type MailboxReport struct {
 // DeadLetter is a message that is no longer delivered. Delete it with Client.DeleteMessage, or send it back with Redrive.
 type DeadLetter struct {
 	StoredMessage
-	// Count is how often it was delivered.
+	// Count is how many times it was delivered.
 	Count int
-	// Reason is that of Reject, or says that the last claim was lost.
+	// Reason is the reason given to Reject, or says that the last claim was lost.
 	Reason string
 }
 
@@ -62,7 +62,8 @@ type DeadMail struct {
 	Envelope Envelope
 }
 
-// Configure replaces the settings of the mailbox. Those of the mailbox "" apply to all that have none of their own.
+// Configure replaces the settings of the mailbox. The settings of the mailbox "" apply to all mailboxes that have none of their
+// own.
 func (m *Mailbox) Configure(ctx context.Context, settings MailboxSettings) error {
 	if settings.MaxMessages < 0 || settings.MaxDeliveries < 0 || int64(settings.MaxDeliveries) > math.MaxUint32 {
 		return invalid("settings", "MaxMessages must not be negative, and MaxDeliveries must be from 0 to 4,294,967,295")
@@ -159,9 +160,9 @@ func (m *Mailbox) Redrive(ctx context.Context, ids ...string) error {
 	return m.engine.explain(err)
 }
 
-// RedriveAll puts all dead letters back into the queue, and returns how many it has put back, also after an error.
+// RedriveAll puts all dead letters back into the queue, and returns how many it has put back, even after an error.
 func (m *Mailbox) RedriveAll(ctx context.Context) (int, error) {
-	// The number at the start is the bound, since consumers may reject the messages again as fast as they come back.
+	// Stop at the initial count, since consumers may reject the messages again as fast as they come back.
 	fresh := m.client.WithRead(Linearizable()).Mailbox(m.name)
 	status, err := fresh.Status(ctx)
 	total := 0
@@ -175,7 +176,7 @@ func (m *Mailbox) RedriveAll(ctx context.Context) (int, error) {
 	return total, m.engine.explain(err)
 }
 
-// Purge deletes all messages that the mailbox has now, in any state. It returns how many it has deleted, also after an error.
+// Purge deletes all messages that the mailbox has now, in any state. It returns how many it has deleted, even after an error.
 func (m *Mailbox) Purge(ctx context.Context) (int, error) {
 	return m.purge(ctx, &pb.PurgeMailboxRequest{Mailbox: m.name})
 }

@@ -35,7 +35,7 @@ func (m Message) proto() *pb.Message {
 	return &pb.Message{Id: m.ID, From: m.From, To: m.To, Content: m.Content, Timestamp: m.Timestamp}
 }
 
-// completed fills in ID and Timestamp, for the calls in which the store does not.
+// completed fills in ID and Timestamp, for the RPCs in which the store does not generate them.
 func (m Message) completed() Message {
 	if m.ID == "" {
 		m.ID = fmt.Sprintf("%016x%016x", randomID(), randomID())
@@ -86,7 +86,7 @@ func (c *Client) GetMessage(ctx context.Context, id string) (StoredMessage, erro
 	case c.transaction == nil:
 		return c.download(ctx, id, stored.Size)
 	}
-	// Streams cannot be part of a transaction, but the content is the right one if its revision is.
+	// Streams cannot be part of a transaction, so read the content outside it, and check that its revision matches.
 	whole, found, err := c.withContent(ctx, stored)
 	if err == nil && !found {
 		err = errorf(ErrTransactionAborted, "the message %s was changed while the transaction read it; begin a new one", id)

@@ -21,7 +21,8 @@ const (
 	maxMultiplexedBytes = 64 << 10
 	// plainPeriod is how long a node that does not support the Calls service gets ordinary calls. It may be upgraded meanwhile.
 	plainPeriod = time.Minute
-	// crowdedStream is half of the calls that a node serves at once in one stream. It reads no further calls from a full one.
+	// crowdedStream is half the number of concurrent calls that a node serves on one stream. The node stops reading from a stream
+	// that reaches its limit.
 	crowdedStream = 2048
 )
 
@@ -54,7 +55,8 @@ type connection struct {
 
 type callStream struct {
 	lastNumber uint64
-	// queue has the calls that are not sent yet, and givenUp the sent ones whose callers have stopped waiting.
+	// queue holds the calls that have not been sent yet. givenUp holds the numbers of sent calls whose callers have stopped
+	// waiting.
 	queue   []*pendingCall
 	givenUp []uint64
 	waiting map[uint64]*pendingCall
@@ -181,7 +183,7 @@ func (c *connection) sendBatches(ctx context.Context, stream *callStream, wire p
 		batch, retired := c.nextBatch(stream)
 		switch {
 		case len(batch.Calls)+len(batch.GivenUp) > 0:
-			// The receiver learns the reason of a failure, too.
+			// The receive loop gets the error too, and reports it.
 			if wire.Send(batch) != nil {
 				return
 			}
@@ -198,7 +200,7 @@ func (c *connection) sendBatches(ctx context.Context, stream *callStream, wire p
 	}
 }
 
-// nextBatch takes what is to be sent, and reports whether the stream gets no more calls.
+// nextBatch dequeues the next batch of calls and cancellations, and reports whether the stream gets no more calls.
 func (c *connection) nextBatch(stream *callStream) (batch *pb.MultiplexRequest, retired bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -4,7 +4,8 @@ package meshstore
 
 import "sync"
 
-// observable holds a value. Readers get a copy, so whatever that refers to is replaced, never changed. The zero value is ready for use.
+// observable holds a value. Readers get a shallow copy, so data that the value refers to must be replaced, never modified. The zero
+// value is ready for use.
 type observable[T any] struct {
 	mu    sync.Mutex
 	value T
@@ -29,7 +30,7 @@ func (o *observable[T]) set(value T) {
 	})
 }
 
-// update calls change under the lock. That reports whether it has changed the value.
+// update calls change under the lock. change reports whether it has modified the value.
 func (o *observable[T]) update(change func(*T) bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -15,7 +15,7 @@ type Op struct {
 	condition *pb.Precondition
 	mail      *pb.Mail
 	isMailOp  bool
-	// mesh is the mesh in which the receiver of the mail is a node. Empty: that of the client, if it has one.
+	// mesh is the mesh in which the mail's receiver is resolved. If it is empty, the client's mesh is used, if any.
 	mesh string
 	err  error
 }
@@ -84,7 +84,7 @@ type transaction struct {
 	conditions []*pb.Precondition
 	mail       []*pb.Mail
 	hasMailOp  bool
-	// mesh is the mesh in which the node resolves the receivers. Empty: they are addresses.
+	// mesh is the mesh in which the node resolves the receivers. If it is empty, the receivers are addresses.
 	mesh string
 }
 
@@ -114,8 +114,8 @@ func (c *Client) sortOps(ctx context.Context, ops []Op) (transaction, error) {
 	return sorted, err
 }
 
-// resolveReceivers makes each mail reach its receiver in the mesh at the same index. It leaves that to the node unless the
-// meshes differ, since a request names only one.
+// resolveReceivers resolves the receiver of sorted.mail[i] in meshes[i]. If all meshes are the same, it leaves that to the server.
+// Otherwise it looks up the addresses itself, since a request can name only one mesh.
 func (c *Client) resolveReceivers(ctx context.Context, sorted *transaction, meshes []string) error {
 	if len(meshes) > 0 && allEqual(meshes) {
 		sorted.mesh = meshes[0]
@@ -173,7 +173,8 @@ func (c *Client) Apply(ctx context.Context, ops ...Op) (revision uint64, err err
 	if err != nil {
 		return 0, c.failedWrite(err)
 	}
-	// Transact stores messages as they are. It neither deduplicates them, nor protects those of others with the same ID.
+	// Transact stores messages as they are. It neither deduplicates them, nor protects other parties' messages with the same ID
+	// from being overwritten.
 	if sorted.needsCommit() || sorted.hasMailOp {
 		committed, err := c.withFallback(sorted.isPlain()).commit(ctx, sorted.commitRequest())
 		if !sorted.fallsBackAfter(err) || sorted.hasMailOp {

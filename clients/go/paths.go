@@ -98,7 +98,7 @@ func (p *Paths) All() []Path {
 	return all
 }
 
-// graph is the copy of the nodes, routes, presences and link reports of a mesh that a watch keeps current.
+// graph is a local copy of a mesh's nodes, routes, presences and link reports. A watch keeps it up to date.
 type graph struct {
 	revision uint64
 	items    map[string]*pb.GraphChange
@@ -166,7 +166,7 @@ func (g *graph) weight(route *pb.RouteInfo, from, to *pb.NodeInfo, metric Metric
 	return uint64(math.Max(1, math.Min(weight, math.MaxUint32))), true
 }
 
-// hops are the weights of the usable hops, by the names of their start and end.
+// hops holds the weights of the usable hops, keyed by source name and then by target name.
 type hops map[string]map[string]uint64
 
 func (g *graph) paths(start string, metric Metric) *Paths {
@@ -229,8 +229,8 @@ func (h hops) shortestFrom(start string) map[string]*reachedNode {
 	return reached
 }
 
-// chooseFirstPaths searches depth first along shortest paths, in the order of names. So it reaches each node by the path whose list
-// of names comes first.
+// chooseFirstPaths searches depth first along shortest paths, in the order of names. It therefore reaches each node by the
+// lexicographically first path.
 func (h hops) chooseFirstPaths(from string, reached map[string]*reachedNode) {
 	for _, to := range sortedKeys(h[from]) {
 		if node := reached[to]; node.previous == "" && node.cost == reached[from].cost+h[from][to] {

@@ -20,14 +20,14 @@ type pool struct {
 	provider *credentialProvider
 
 	mu sync.Mutex
-	// credentials are those of shared and lasting.
+	// credentials are the credentials that the shared and lasting connections were opened with.
 	credentials *credentials
-	// refusedAt is when connections were last retired after a refusal.
+	// refusedAt is when connections were last retired after an authentication failure.
 	refusedAt time.Time
 	// shared are the connections for short calls, used round-robin.
 	shared []*connection
 	turn   int
-	// lasting are the connections for streams, large requests and blocking calls. Those would block the shared ones.
+	// lasting are the connections for streams, large requests and blocking calls. Such calls would block the shared connections.
 	lasting []*connection
 	// retired are the connections that get no more calls.
 	retired []*connection

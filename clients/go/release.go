@@ -9,17 +9,17 @@ import (
 	pb "meshstore/meshstorev1"
 )
 
-// releaseTimeout is how long the client tries to release the claims of a failed receive. By then most have run out.
+// releaseTimeout is how long the client tries to release the claims of a failed receive. By then most claims have expired.
 const releaseTimeout = 30 * time.Second
 
-// receiveCall names a Receive or Consume. A retry with the same id gets the messages that an earlier attempt has claimed.
+// receiveCall identifies a Receive or Consume call. A retry with the same id gets the messages that an earlier attempt has claimed.
 type receiveCall struct {
 	id    uint64
 	limit int
 }
 
-// releaseOnFailure runs receive. If that fails, or the client is closed meanwhile, what the call may have claimed is released in the
-// background, so that other consumers need not wait for the claims to run out.
+// releaseOnFailure runs receive. If that fails, or the client is closed meanwhile, any messages that the call claimed are released
+// in the background, so that other consumers need not wait for the claims to expire.
 func (m *Mailbox) releaseOnFailure(ctx context.Context, call receiveCall, receive func() error) error {
 	if err := m.client.interruption(ctx); err != nil {
 		return err
@@ -51,8 +51,8 @@ func (m *Mailbox) releaseCall(call receiveCall) {
 	}
 }
 
-// abandonedReceives has the failed calls whose claims an older node could not release. The next call takes over such an id, and so
-// gets those messages before the claims run out.
+// abandonedReceives has the failed calls whose claims an older node could not release. The next call reuses such an id, and so
+// receives those messages before the claims expire.
 type abandonedReceives struct {
 	mu    sync.Mutex
 	calls []receiveCall

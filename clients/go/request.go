@@ -13,7 +13,7 @@ import (
 
 const (
 	maxRequestTimeout = 5 * time.Minute
-	// replyWait is how long a node holds one call of a request.
+	// replyWait is how long one long poll for the reply waits on a node.
 	replyWait = 5 * time.Second
 	// withdrawalTimeout is how long after its timeout a request waits for the store to confirm that it was withdrawn.
 	withdrawalTimeout = time.Second
@@ -24,7 +24,7 @@ var replyAddress = regexp.MustCompile(`^_reply/[0-9a-f]{32}$`)
 
 // Reply is the reply to a request.
 type Reply struct {
-	// From is the address of its sender.
+	// From is the address of the reply's sender.
 	From    string
 	Content []byte
 	Headers map[string]string
@@ -40,7 +40,7 @@ func (m *Mailbox) Request(ctx context.Context, to string, content []byte, timeou
 	return m.request(ctx, &pb.RequestReplyRequest{To: to, Content: content}, timeout)
 }
 
-// request completes and sends a request that has its receiver and its content.
+// request fills in the remaining fields of a request whose receiver and content are set, and sends it.
 func (m *Mailbox) request(ctx context.Context, request *pb.RequestReplyRequest, timeout time.Duration) (Reply, error) {
 	if ctx == nil {
 		return Reply{}, invalid("context", "must not be nil")

@@ -1,6 +1,7 @@
-// The cache file of an engine: a GraphCache of presence.proto, after its checksum. The clients of all languages share this format.
+// The cache file of an engine: a checksum followed by a GraphCache message of presence.proto. The clients of all languages share
+// this format.
 //
-// It is replaced by a rename, and not synced: after a crash of the machine it is old or damaged, and both are handled.
+// It is replaced by a rename, and not synced: after a crash of the machine it may be stale or corrupt, and both are handled.
 
 package meshstore
 

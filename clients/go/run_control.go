@@ -1,6 +1,6 @@
-// What the loops of a run share with each other and with the program: its status, and the signal to end.
+// The state that the loops of a run share with each other and with the application: the status and the stop signal.
 //
-// A run consists of these loops, of which a mailbox has only the first two:
+// A run consists of these loops, of which a mailbox runner has only the first two:
 //
 //	run_dispatch.go      claims messages for the free handlers, and has mail for other nodes routed
 //	run_handling.go      one for each message: extends its claim, and settles it
@@ -19,9 +19,9 @@ import (
 const (
 	// overdue is how late the store may be with a response before a run is degraded.
 	overdue = 2 * time.Second
-	// errorPause is the least pause of a loop after an error.
+	// errorPause is the minimum pause of a loop after an error.
 	errorPause = 500 * time.Millisecond
-	// farewellTimeout is how long a run that ends waits for each of its last calls.
+	// farewellTimeout is the timeout of each cleanup call during shutdown.
 	farewellTimeout = 2 * time.Second
 )
 
@@ -41,11 +41,11 @@ const (
 type RunState string
 
 const (
-	// RunStarting: it has not heard from the store yet.
+	// RunStarting: the runner has not heard from the store yet.
 	RunStarting RunState = "starting"
-	// RunConnected: it works normally.
+	// RunConnected: the runner works normally.
 	RunConnected RunState = "connected"
-	// RunDegraded: it keeps retrying something that fails.
+	// RunDegraded: the runner keeps retrying an operation that is failing.
 	RunDegraded RunState = "degraded"
 	// RunEnded: the run is over.
 	RunEnded RunState = "ended"
@@ -54,7 +54,7 @@ const (
 // RunStatus is the status of a runner at one moment.
 type RunStatus struct {
 	State RunState
-	// Since is when a degraded runner stopped working normally, and Problem is what fails.
+	// Since is when a degraded runner stopped working normally, and Problem describes the failure.
 	Since   time.Time
 	Problem string
 	// StopReason is set once the run has ended.
@@ -63,7 +63,7 @@ type RunStatus struct {
 	changed <-chan struct{}
 }
 
-// Changed is closed when the runner has another status.
+// Changed is closed when the runner's status changes.
 func (s RunStatus) Changed() <-chan struct{} { return s.changed }
 
 // activity is a loop of a run. If several fail, the status names the first.
@@ -71,7 +71,7 @@ type activity int
 
 const (
 	staying activity = iota
-	// reporting writes links and services, and recording the state and the subscriptions.
+	// reporting writes the links and services. recording writes the state and subscriptions.
 	reporting
 	recording
 	receiving
@@ -81,7 +81,7 @@ const (
 type control struct {
 	client  *Client
 	options RunOptions
-	// ending ends when the run begins to end. Its error is what waiting calls then return.
+	// ending is cancelled when shutdown begins. Blocked calls then return its error.
 	ending *ending
 	status observable[RunStatus]
 	// isCutOff is set while joins or renewals fail.
@@ -124,7 +124,7 @@ func (c *control) run(ctx context.Context, handler Handler, activities []activit
 	if !c.begin(activities) {
 		return Stopped, errorf(ErrRefused, "this runner was started before: create a new one")
 	}
-	// A run that is stopped already must not replace another engine first.
+	// If the context is already cancelled, stop before joining, which would replace another engine.
 	if ctx.Err() != nil {
 		c.stop(Stopped)
 	}
@@ -146,7 +146,7 @@ func (c *control) run(ctx context.Context, handler Handler, activities []activit
 	return c.reason, nil
 }
 
-// begin returns false the second time.
+// begin marks the run as started. It returns false if it was started before.
 func (c *control) begin(activities []activity) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -190,7 +190,7 @@ func (c *control) awaitConnected(ctx context.Context) error {
 	return err
 }
 
-// await returns a value as soon as it is the wanted one. It fails if the context or the run ends first.
+// await waits until the value of source satisfies isWanted, and returns it. It fails if the context or the run ends first.
 func await[T any](ctx context.Context, c *control, source *observable[T], waitingFor string, isWanted func(T) bool) (T, error) {
 	var zero T
 	if ctx == nil {
@@ -221,7 +221,7 @@ func awaitWithinDeadline[T any](ctx context.Context, c *control, source *observa
 	return await(ctx, c, source, waitingFor, isWanted)
 }
 
-// monitor makes a call that the store may hold for the given time. The run is degraded as soon as the response is overdue.
+// monitor makes a call that may block on the store for the given time. The run is degraded as soon as the response is overdue.
 func (c *control) monitor(which activity, wait time.Duration, call func() error) error {
 	reported := make(chan struct{})
 	timer := time.AfterFunc(wait+overdue, func() {
@@ -244,8 +244,8 @@ func (c *control) degrade(which activity, problem string) {
 	c.update(func() { c.problems[which] = problem })
 }
 
-// fail records an error of a loop with this context, and pauses. A lasting error of an activity that has never succeeded is a
-// mistake in the program or its permissions, and ends the run. Any other may be fixed while the run waits.
+// fail records an error of the loop that runs under ctx, and pauses. A permanent error of an activity that has never succeeded
+// indicates a mistake in the application or its permissions, and ends the run. Any other error may be resolved while the run waits.
 //
 // While joins or renewals fail, only they are retried, so that a recovering store is not flooded with the engines' other calls.
 func (c *control) fail(ctx context.Context, which activity, err error) {
@@ -261,7 +261,7 @@ func (c *control) fail(ctx context.Context, which activity, err error) {
 		c.degrade(which, err.Error())
 	}
 	if pauseAfterError(ctx) && which != staying {
-		// It only fails if the loop is about to end.
+		// await fails only if the loop is about to end.
 		_, _ = await(ctx, c, &c.isCutOff, "the store", func(isCutOff bool) bool { return !isCutOff })
 	}
 }

@@ -1,6 +1,7 @@
-// What a program has declared about its engine, and the loops that make the store agree. Declaring is local, so it neither blocks nor
-// fails during an outage. Each presence begins with the latest declarations. The store puts links and services ahead of bulk writes,
-// so they do not wait for the state and the subscriptions here, either.
+// The declarations of an engine (links, services, state and subscriptions), and the loops that write them to the store. Declaring
+// is local, so it neither blocks nor fails during an outage. Each presence begins with the latest declarations. The store
+// prioritises links and services over bulk writes, so they have their own loop here, and do not wait for the state and the
+// subscriptions.
 
 package meshstore
 
@@ -29,7 +30,7 @@ type declarations struct {
 	subjects  map[string]bool
 }
 
-// Advertise advertises a service, or replaces the one with its name. Errors: ErrInvalidArgument, also for more than 32.
+// Advertise advertises a service, replacing any with the same name. Errors: ErrInvalidArgument, also for more than 32 services.
 func (r *EngineRunner) Advertise(service Service) error {
 	info, err := service.proto()
 	if err != nil {
@@ -49,8 +50,9 @@ func (r *EngineRunner) Withdraw(service string) {
 	r.declare(func(declared *declarations) { declared.services = withoutEntry(declared.services, service) })
 }
 
-// ReportLinks reports how the links to other nodes work. Reports about other peers stay, and one about a node that is not in the mesh
-// has no effect. Errors, after which nothing is reported: ErrInvalidArgument, also for more than 1,000 peers.
+// ReportLinks reports the state of the links to other nodes. Earlier reports about other peers are kept, and a report about a node
+// that is not in the mesh has no effect. Errors, after which nothing is reported: ErrInvalidArgument, also for more than 1,000
+// peers.
 func (r *EngineRunner) ReportLinks(links ...Link) error {
 	return r.tryDeclare(func(declared *declarations) error {
 		declared.links = cloneMap(declared.links)
@@ -88,8 +90,8 @@ func (r *EngineRunner) SetState(state any) error {
 	return nil
 }
 
-// Subscribe subscribes to a subject whenever the engine is present; see Mailbox.Subscribe. If the store refuses that, Run fails at the
-// start, and a running engine is degraded until you Unsubscribe.
+// Subscribe subscribes to a subject whenever the engine is present; see Mailbox.Subscribe. If the store refuses the subscription,
+// Run fails at the start, and a running engine is degraded until you Unsubscribe.
 func (r *EngineRunner) Subscribe(subject string) {
 	r.declare(func(declared *declarations) { declared.subjects = withEntry(declared.subjects, subject, true) })
 }
@@ -142,7 +144,8 @@ func (r *EngineRunner) keepDeclared(ctx context.Context, which activity, write f
 	}
 }
 
-// declarationWriter knows what the store has of one presence. writeReports and writeRecords share no field that changes.
+// declarationWriter tracks which declarations the store has for one presence. writeReports and writeRecords share no mutable
+// fields.
 type declarationWriter struct {
 	engine *Engine
 	// linksVersion is the version whose links were reported. Equal reports are repeated, since their peer may have joined the mesh.
@@ -150,11 +153,11 @@ type declarationWriter struct {
 	// services is nil, and stateJSON "", after a write that has failed, since its outcome may be unknown.
 	services  map[string]*pb.ServiceInfo
 	stateJSON string
-	// subjects has those that the store may have, with true if it is known to.
+	// subjects holds the subscriptions that may exist in the store. The value is true if the subscription is known to exist.
 	subjects map[string]bool
 }
 
-// newDeclarationWriter takes the declarations with which the engine has joined.
+// newDeclarationWriter returns a writer that starts from the declarations that the engine joined with.
 func newDeclarationWriter(engine *Engine, joinedWith declarations) *declarationWriter {
 	return &declarationWriter{
 		engine: engine, linksVersion: joinedWith.version, services: cloneMap(joinedWith.services), stateJSON: joinedWith.stateJSON,
@@ -166,7 +169,7 @@ func (w *declarationWriter) writeReports(ctx context.Context, declared declarati
 	return firstError(w.writeLinks(ctx, declared), w.writeServices(ctx, declared.services))
 }
 
-// writeRecords returns the first error. What the store refuses does not hold up the rest.
+// writeRecords writes the state and the subscriptions, and returns the first error. A rejected write does not block the others.
 func (w *declarationWriter) writeRecords(ctx context.Context, declared declarations) error {
 	results := []error{w.writeState(ctx, declared.stateJSON)}
 	for _, subject := range sortedKeys(declared.subjects) {

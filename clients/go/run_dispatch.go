@@ -11,7 +11,7 @@ import (
 	pb "meshstore/meshstorev1"
 )
 
-// How often mail for other nodes is forwarded while all handlers are busy. The interval doubles each time that there is none.
+// How often mail for other nodes is forwarded while all handlers are busy. The interval doubles each time there is no such mail.
 const (
 	minTransitInterval = 100 * time.Millisecond
 	maxTransitInterval = time.Second
@@ -22,9 +22,9 @@ type dispatcher struct {
 	// handlerLife ends at the shutdown timeout, and settlementLife when the run gives up its last calls.
 	handlerLife, settlementLife      context.Context
 	cancelHandlers, cancelSettlement context.CancelFunc
-	// busy counts the messages in hand. They outlive the presence under which they were claimed.
+	// busy counts the messages that are being handled. They outlive the presence under which they were claimed.
 	busy int
-	// finished gets an item for each of them that is done.
+	// finished receives an item whenever the handling of a message completes.
 	finished        chan struct{}
 	transitInterval time.Duration
 }
@@ -39,7 +39,8 @@ func newDispatcher(ctx context.Context, worker worker) *dispatcher {
 
 // consume consumes a mailbox until the context ends. If its fence, lease, engine or client ends first, it returns that error.
 func (d *dispatcher) consume(ctx context.Context, mailbox *Mailbox) error {
-	// At first, and after an error, a call that does not wait tells at once that the store is there.
+	// The first call, and the first after an error, does not wait for messages, so that it confirms at once that the store is
+	// reachable.
 	var wait time.Duration
 	for ctx.Err() == nil {
 		err := d.step(ctx, mailbox, wait)
@@ -122,7 +123,8 @@ func (d *dispatcher) forwardWhileBusy(ctx context.Context, mailbox *Mailbox) err
 	return nil
 }
 
-// awaitBusy waits until at most so many messages are in hand. It returns false if the timeout passes or the context ends first.
+// awaitBusy waits until no more than the given number of messages are being handled. It returns false if the timeout passes or the
+// context ends first.
 func (d *dispatcher) awaitBusy(ctx context.Context, most int, timeout time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -136,7 +138,7 @@ func (d *dispatcher) awaitBusy(ctx context.Context, most int, timeout time.Durat
 	return true
 }
 
-// finish waits for the handlers of a run that ends, and cancels those that take too long.
+// finish waits for the handlers during shutdown, and cancels those that take too long.
 func (d *dispatcher) finish() {
 	defer d.cancelSettlement()
 	d.awaitBusy(d.worker.client.life, 0, d.worker.options.ShutdownTimeout)
@@ -146,8 +148,8 @@ func (d *dispatcher) finish() {
 	}
 }
 
-// retryThroughOutage repeats a call until it succeeds, fails permanently, or the context ends. It gives up on a full disk: the claims
-// then run out, and the mail behind them gets its turn meanwhile.
+// retryThroughOutage repeats a call until it succeeds, fails permanently, or the context ends. It gives up on a full disk: the
+// claims then expire, and later mail is processed in the meantime.
 func retryThroughOutage(ctx context.Context, call func() error) error {
 	for {
 		err := call()
@@ -157,7 +159,7 @@ func retryThroughOutage(ctx context.Context, call func() error) error {
 	}
 }
 
-// withoutCancel has the values of a context, and never ends. The standard library has it from Go 1.21 on.
+// withoutCancel keeps the values of a context, but is never cancelled. The standard library has it from Go 1.21 on.
 type withoutCancel struct{ values context.Context }
 
 func (withoutCancel) Deadline() (time.Time, bool) { return time.Time{}, false }

@@ -18,8 +18,8 @@ const (
 
 // EngineRunner is a node of a mesh that stays present through outages of the store. It is safe for concurrent use.
 //
-// Services, links, state and subscriptions can be declared at any time. That never waits for the store: the runner writes them in the
-// background, and again whenever it rejoins. Ready waits until they are written.
+// Services, links, state and subscriptions can be declared at any time. Declaring never waits for the store: the runner writes them
+// in the background, and again whenever it rejoins. Ready waits until they are written.
 //
 // The methods that send wait while the engine joins, for up to the client's deadline. They fail with ErrFenced if its presence ends
 // during the call. Once the run has ended they fail with its error, or else with ErrClosed.
@@ -49,7 +49,7 @@ type Presence struct {
 //
 // Errors: ErrInvalidArgument.
 func (c *Client) EngineRunner(config EngineConfig, options EngineOptions) (*EngineRunner, error) {
-	// All is checked now, so that a mistake does not replace a running engine first.
+	// Validate everything now, so that a mistake does not replace a running engine first.
 	if _, err := config.request(); err != nil {
 		return nil, err
 	}
@@ -102,7 +102,7 @@ func (r *EngineRunner) Run(ctx context.Context, handler Handler) (StopReason, er
 	})
 }
 
-// stay goes from presence to presence, until the run has ended and its handlers have finished.
+// stay joins, and rejoins whenever the presence ends, until the run has ended and its handlers have finished.
 func (r *EngineRunner) stay(dispatcher *dispatcher) {
 	membership := &membership{
 		control: r.control, config: r.config, assumeLinks: !r.options.DisableAssumeLinks, instance: randomID(), started: time.Now(),
@@ -156,15 +156,15 @@ func (r *EngineRunner) serve(engine *Engine, dispatcher *dispatcher, joinedWith 
 	writing.Wait()
 }
 
-// Name returns the name of the engine's node, as paths and links have it.
+// Name returns the name of the engine's node, as used in paths and links.
 func (r *EngineRunner) Name() string { return r.name }
 
 // Status returns the current status.
 func (r *EngineRunner) Status() RunStatus { return r.control.currentStatus() }
 
-// Ready waits until the engine is connected, and the store has all that was declared before this call.
+// Ready waits until the engine is connected, and all declarations made before this call are stored.
 //
-// Errors: that of Run; ErrClosed if the run has ended without one.
+// Errors: the error of Run; ErrClosed if the run has ended without one.
 func (r *EngineRunner) Ready(ctx context.Context) error {
 	declared, _ := r.declared.get()
 	isWritten := func(written writtenVersions) bool {
@@ -176,7 +176,7 @@ func (r *EngineRunner) Ready(ctx context.Context) error {
 	return r.control.awaitConnected(ctx)
 }
 
-// Presence returns the current presence. The engine gets another when it rejoins, so ask again for each use.
+// Presence returns the current presence. The engine gets a new one when it rejoins, so call Presence again for each use.
 func (r *EngineRunner) Presence(ctx context.Context) (Presence, error) {
 	return whenPresent(ctx, r, func(engine *Engine) (Presence, error) {
 		return Presence{Address: engine.address, Lease: engine.lease, Client: engine.client}, nil
@@ -199,7 +199,8 @@ func (r *EngineRunner) SendToService(ctx context.Context, service string, conten
 	return Sent{ID: receipt.ID}, err
 }
 
-// Route sends a message of up to 1 MiB hop by hop to a node. The message waits for a path until its TTL is over; with 0, for ever.
+// Route sends a message of up to 1 MiB hop by hop to a node. The message waits for a path until its TTL expires, or indefinitely if
+// the TTL is 0.
 func (r *EngineRunner) Route(ctx context.Context, destination string, content []byte, ttl time.Duration) (Sent, error) {
 	if destination == "" {
 		return Sent{}, invalid("destination", "must be the name of a node")
@@ -225,8 +226,9 @@ func (r *EngineRunner) RequestService(ctx context.Context, service string, conte
 	return whenPresent(ctx, r, func(engine *Engine) (Reply, error) { return engine.RequestService(ctx, service, content, timeout) })
 }
 
-// Paths returns the shortest paths from this node, without a call. The result does not change: ask again for each decision. While the
-// engine is not present, they are the last that it knew. Without a cache file, the first call waits for the graph.
+// Paths returns the shortest paths from this node, computed locally. The result is an immutable snapshot, so call Paths again for
+// each routing decision. While the engine is not present, it returns the last known paths. Without a cache file, the first call
+// waits for the graph.
 //
 // Errors: ErrPermissionDenied; context.DeadlineExceeded.
 func (r *EngineRunner) Paths(ctx context.Context) (*Paths, error) {

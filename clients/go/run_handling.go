@@ -18,8 +18,9 @@ const maxNameBytes = 255
 // Handler handles one message. Returning nil acknowledges it, unless the handler has settled it with a method of the delivery. After an
 // error or a panic the message is retried, and finally becomes a dead letter. A request is not retried: its sender gets the error.
 //
-// The context has the values of the one given to Run, and the message's trace. It ends at the HandlerTimeout or the ShutdownTimeout.
-// The message is then given back whatever the handler returns, but the handler counts against the Concurrency until it does.
+// The context has the values of the one given to Run, and the message's trace. It ends at the HandlerTimeout or the
+// ShutdownTimeout. The handler's result is then ignored and the message is given back, but the handler counts against the
+// Concurrency until it returns.
 type Handler func(ctx context.Context, delivery *Delivery) error
 
 // Undeliverable is the notice that a routed message will not reach its destination.
@@ -28,11 +29,11 @@ type Undeliverable struct {
 	MessageID, Destination, CorrelationID string
 	// Reason is "expired", "no-such-node" or "hop-limit".
 	Reason string
-	// Node is the address of the last node that had the message. Unless it has expired, it is a dead letter there.
+	// Node is the address of the last node that had the message. Unless it has expired, the message is a dead letter there.
 	Node string
 }
 
-// asNotice returns false for any other message.
+// asNotice parses a delivery as an Undeliverable notice. It returns false if the delivery is not one.
 func asNotice(delivery *Delivery) (Undeliverable, bool) {
 	headers := delivery.Envelope.Headers
 	notice := Undeliverable{
@@ -45,7 +46,7 @@ func asNotice(delivery *Delivery) (Undeliverable, bool) {
 // verdict says how a handler has ended.
 type verdict struct {
 	kind verdictKind
-	// reason says why it has failed.
+	// reason says why the handler failed.
 	reason string
 }
 
@@ -54,15 +55,15 @@ type verdictKind int
 const (
 	handled verdictKind = iota
 	failed
-	// interrupted: it was cancelled because the run ends.
+	// interrupted: the handler was cancelled because the runner is shutting down.
 	interrupted
 )
 
-// worker has all that the handling of a message needs.
+// worker holds the state needed to handle a message.
 type worker struct {
 	*control
 	handler Handler
-	// node is the name of the node, for an engine.
+	// node is the name of the engine's node. It is empty for a mailbox runner.
 	node string
 	// forwards is set if mail for other nodes bypasses the handler.
 	forwards bool
@@ -75,7 +76,7 @@ func (w worker) isTransit(delivery *Delivery) bool {
 
 // handle returns when the message is settled, and the handler has returned.
 func (w worker) handle(handlerLife, settlementLife context.Context, delivery *Delivery) {
-	// The handler may change its delivery at any time, so the runner keeps a copy, without the map that they would share.
+	// The handler may change its delivery at any time, so the runner keeps a copy, without the headers map, which both would share.
 	kept := *delivery
 	kept.Envelope.Headers = nil
 	claimLife, endClaim := context.WithCancel(delivery.TraceContext(settlementLife))
@@ -149,7 +150,7 @@ func (w worker) verdictOnCancellation(ctx context.Context) verdict {
 	return verdict{kind: interrupted}
 }
 
-// settle retries through an outage, during which the claim does not run out.
+// settle settles a message according to the verdict. It retries through an outage, during which the claim does not expire.
 func (w worker) settle(ctx context.Context, delivery *Delivery, result verdict) {
 	err := retryThroughOutage(ctx, func() error {
 		if delivery.settled.Load() {

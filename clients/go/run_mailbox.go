@@ -23,7 +23,7 @@ func (m *Mailbox) Runner(options RunOptions) (*MailboxRunner, error) {
 // its handlers, and returns nil. A runner runs only once.
 //
 // Errors: ErrInvalidArgument, ErrUnauthenticated or ErrPermissionDenied at the start; ErrFenced or ErrNotFound if the mailbox has a
-// fence or a lease, and that has ended; ErrClosed if the client is closed; ErrRefused if it has run before.
+// fence or a lease, which has ended; ErrClosed if the client is closed; ErrRefused if it has run before.
 func (r *MailboxRunner) Run(ctx context.Context, handler Handler) error {
 	_, err := r.control.run(ctx, handler, []activity{receiving}, func() {
 		dispatcher := newDispatcher(ctx, worker{control: r.control, handler: handler})
@@ -38,5 +38,5 @@ func (r *MailboxRunner) Run(ctx context.Context, handler Handler) error {
 // Status returns the current status.
 func (r *MailboxRunner) Status() RunStatus { return r.control.currentStatus() }
 
-// Ready waits until the runner is connected. Errors: that of Run; ErrClosed if the run has ended without one.
+// Ready waits until the runner is connected. Errors: the error of Run; ErrClosed if the run has ended without one.
 func (r *MailboxRunner) Ready(ctx context.Context) error { return r.control.awaitConnected(ctx) }

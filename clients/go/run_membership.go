@@ -15,13 +15,13 @@ import (
 )
 
 const (
-	// rejoinJitter is the time within which engines that have lost their presences together join again.
+	// rejoinJitter is the maximum random delay before a rejoin. It spreads out engines that lost their presences together.
 	rejoinJitter = time.Second
-	// maxRenewalInterval is also how late an engine may notice an outage.
+	// maxRenewalInterval caps the time between lease renewals, and so how long an engine may take to notice an outage.
 	maxRenewalInterval = 10 * time.Second
 )
 
-// membership makes the joins of one run. Each results in an Engine that has no graph of its own.
+// membership performs the joins of one run. Each join results in an Engine that has no graph of its own.
 type membership struct {
 	*control
 	config      EngineConfig
@@ -84,12 +84,13 @@ func (m *membership) tryJoin(ctx context.Context, declared declarations) (_ *Eng
 	return m.client.newEngine(m.config, address, joined), nil
 }
 
-// renew renews the lease of an engine until that ends, and ends it if the store says that the lease is gone.
+// renew renews an engine's lease until the engine ends. It ends the engine if the store reports that the lease is gone.
 func (m *membership) renew(engine *Engine) {
 	life := engine.ending.life
 	interval := clamp(m.config.TTL/3, 0, maxRenewalInterval)
 	leases := pb.NewLeaseClient(m.client.plain().WithDeadline(2 * interval))
-	// The lease began before the response to the join, perhaps long before. This also spreads the engines that join together.
+	// The lease began before the response to the join, perhaps long before. So renew early, after a random delay, which also
+	// spreads out engines that join together.
 	for wait := jitter(interval / 2); sleep(life, wait); {
 		sent := time.Now()
 		err := m.monitor(staying, 0, func() error {

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// maxRetryDelay is where the delay of retries stops doubling.
+	// maxRetryDelay caps the exponential backoff of retries.
 	maxRetryDelay = time.Minute
 	maxDelay      = 30 * 24 * time.Hour
 )
@@ -23,10 +23,11 @@ type RunOptions struct {
 	RetryDelay time.Duration
 	// HandlerTimeout is the deadline of a handler's context. Until then its claim is extended. Default: 10 minutes.
 	HandlerTimeout time.Duration
-	// ShutdownTimeout is how long a runner that ends waits for its handlers. It then cancels their contexts, and releases their
+	// ShutdownTimeout is how long a stopping runner waits for its handlers. It then cancels their contexts, and releases their
 	// messages. Default: 10 s.
 	ShutdownTimeout time.Duration
-	// OnUndeliverable is called instead of the handler with each notice about routed mail from this mailbox. Default: log a warning.
+	// OnUndeliverable is called instead of the handler with each notice about undeliverable routed mail from this mailbox. Default:
+	// log a warning.
 	OnUndeliverable func(Undeliverable)
 	// Logger gets the runner's warnings. Default: the standard logger.
 	Logger *log.Logger
@@ -35,13 +36,13 @@ type RunOptions struct {
 // EngineOptions say how an engine runs.
 type EngineOptions struct {
 	RunOptions
-	// Cache is the path of a file that keeps the graph and the services. At its next start the engine serves reads from that until the
-	// store responds.
+	// Cache is the path of a file that keeps the graph and the services. At its next start the engine serves reads from the file
+	// until the store responds.
 	Cache string
-	// DisableAssumeLinks is for an engine that measures its links. By default those to all neighbours count as up until it reports
-	// otherwise.
+	// DisableAssumeLinks is for an engine that measures its links. By default the links to all neighbours count as up until the
+	// engine reports otherwise.
 	DisableAssumeLinks bool
-	// HandleTransit also gives the handler the mail for other nodes. What it does not settle is then forwarded.
+	// HandleTransit also gives the handler the mail for other nodes. Messages that the handler does not settle are then forwarded.
 	HandleTransit bool
 }
 

@@ -1,7 +1,8 @@
 // A running engine's copy of the graph and the services of its mesh.
 //
-// It follows the store only once the program has asked for it, or has named a cache file. A graph in which the engine itself is absent
-// has no paths from it, so the copy skips those, and keeps serving reads from the last one with its age.
+// The replica starts following the store only when the application first reads from it, or if a cache file is configured. A graph
+// in which the engine itself is absent has no paths from the engine, so the replica skips such graphs. It keeps serving the last
+// usable graph, and reports its age.
 
 package meshstore
 
@@ -15,9 +16,9 @@ import (
 )
 
 const (
-	// updateInterval is the pause after each update, in which a burst of changes becomes one.
+	// updateInterval is the pause after each update, which coalesces a burst of changes into one update.
 	updateInterval = 20 * time.Millisecond
-	// saveInterval is the least time between two writes of the cache file.
+	// saveInterval is the minimum time between two writes of the cache file.
 	saveInterval = time.Second
 	// servicesWait is how long one call waits for a change of the services.
 	servicesWait = 5 * time.Second
@@ -32,7 +33,8 @@ type snapshot struct {
 // listing has the services as the store has last listed them.
 type listing struct {
 	services servicesByNode
-	// confirmed is by the wall clock, which keeps running while the machine is suspended.
+	// confirmed is when the store last confirmed the services. It uses the wall clock, which keeps running while the machine is
+	// suspended.
 	confirmed time.Time
 }
 
@@ -66,7 +68,7 @@ func (g *frozenGraph) pathsBy(metric Metric) *Paths {
 	return g.computed[metric]
 }
 
-// replicaState has an error only while there has been no snapshot.
+// replicaState holds the latest snapshot. err is set only if there has been no snapshot yet.
 type replicaState struct {
 	snapshot *snapshot
 	err      error
@@ -74,7 +76,7 @@ type replicaState struct {
 
 type replica struct {
 	control *control
-	// cache names the node. Its path is "" if there is no file.
+	// cache also identifies the engine's node. Its path is "" if there is no cache file.
 	cache  cacheFile
 	latest observable[replicaState]
 	// wanted is closed when the replica is to follow the store.
@@ -103,13 +105,13 @@ func newReplica(control *control, cache cacheFile) *replica {
 
 func (r *replica) want() { r.wantOnce.Do(func() { close(r.wanted) }) }
 
-// snapshot returns nil before the first.
+// snapshot returns the latest snapshot, or nil if there is none yet.
 func (r *replica) snapshot() *snapshot {
 	latest, _ := r.latest.get()
 	return latest.snapshot
 }
 
-// read returns the latest snapshot, and waits for the first.
+// read returns the latest snapshot, waiting for the first one if necessary.
 func (r *replica) read(ctx context.Context) (*snapshot, error) {
 	r.want()
 	const waitingFor = "the graph of the mesh, which needs a running engine or a cache file"
@@ -129,7 +131,7 @@ func (r *replica) publish(next *snapshot) {
 	}
 }
 
-// follow follows the mesh from when it is wanted until the run ends.
+// follow waits until the replica is wanted, and then keeps it up to date until the run ends.
 func (r *replica) follow(meshID string) {
 	life := r.control.ending.life
 	select {
@@ -189,7 +191,7 @@ func (r *replica) followUntilError(ctx context.Context, meshID string) error {
 	}
 }
 
-// followServices sends a listing whenever the store has confirmed one, until the context ends or an error lasts.
+// followServices sends a listing whenever the store has confirmed one, until the context ends or a permanent error occurs.
 func (r *replica) followServices(ctx context.Context, meshID string, listings chan<- listing) error {
 	services, request := servicesByNode{}, &pb.ListServicesRequest{MeshId: meshID}
 	for {
@@ -198,7 +200,7 @@ func (r *replica) followServices(ctx context.Context, meshID string, listings ch
 			if !isTransient(err) || !pauseAfterError(ctx) {
 				return err
 			}
-			// After an outage the store may be a restored one, so all services are read again.
+			// After an outage the store may have been restored from a backup, so all services are read again.
 			services, request = servicesByNode{}, &pb.ListServicesRequest{MeshId: meshID}
 			continue
 		}
@@ -235,7 +237,7 @@ func (r *replica) keepCache() {
 	}
 }
 
-// save writes the cache file, if there is one and it is out of date. It reports whether it has tried.
+// save writes the cache file, if there is one and it is out of date. It reports whether it attempted a write.
 func (r *replica) save() bool {
 	latest := r.snapshot()
 	if r.cache.path == "" || latest == r.saved {

@@ -25,7 +25,7 @@ type Service struct {
 	Name string
 	// Port is the port at the node's IP address; 0 if the service is only reached by mail.
 	Port uint16
-	// Tags are up to 16, of 1 to 63 bytes each.
+	// Tags holds up to 16 tags of 1 to 63 bytes each.
 	Tags []string
 	// NotReady takes the service out of use: it is shown to operators, but never resolved.
 	NotReady bool
@@ -33,7 +33,7 @@ type Service struct {
 
 // Instance is an instance of a service.
 type Instance struct {
-	// Node is the name of its node, and Host the IP address of that.
+	// Node is the name of the instance's node, and Host is that node's IP address.
 	Node, Host string
 	// Port is 0 if it has none.
 	Port uint16
@@ -46,7 +46,7 @@ type Instance struct {
 type Resolved struct {
 	// Instances are ordered by cost, then by the name of the node.
 	Instances []Instance
-	// Age is how long ago the store last confirmed them: up to about 5 s while the engine is connected.
+	// Age is how long ago the store last confirmed the instances: up to about 5 s while the engine is connected.
 	Age time.Duration
 }
 
@@ -72,7 +72,7 @@ func (s Service) proto() (*pb.ServiceInfo, error) {
 	return &pb.ServiceInfo{Name: s.Name, Port: uint32(s.Port), Tags: append([]string(nil), s.Tags...), Ready: !s.NotReady}, nil
 }
 
-// servicesByNode has the services of each node by its id. An item counts only while the node is present with its token.
+// servicesByNode maps node IDs to their services. An entry is valid only while the node is present with the entry's fencing token.
 type servicesByNode map[string]*pb.NodeServices
 
 // instances resolves a name by the rules of the Presence.ListServices RPC.

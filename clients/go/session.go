@@ -19,7 +19,7 @@ const (
 // returns the original outcome for a duplicate number.
 //
 // A number is released when its caller has the response or has given up. An attempt that is still in flight is refused once a later
-// write has reported that to the store.
+// write has reported the release to the store.
 type session struct {
 	id uint64
 	// window has an item for each number from lowest to next.
@@ -118,7 +118,7 @@ func (h *sessionHolder) peek() *session {
 	return h.current
 }
 
-// forget stops using a session. Writes that have a number in it can finish.
+// forget stops using a session. Writes that already have a sequence number in it can finish.
 func (h *sessionHolder) forget(session *session) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -12,7 +12,7 @@ type SubscribeOptions struct {
 	MaxPending int
 }
 
-// Subscription is a mailbox's interest in the subjects that match a pattern.
+// Subscription subscribes a mailbox to the subjects that match a pattern.
 type Subscription struct {
 	Mailbox, Subject string
 	// Lease is the lease with which the subscription ends, or 0 if it is durable.
@@ -46,7 +46,7 @@ func (m *Mailbox) subscribe(ctx context.Context, subject string, lease uint64, o
 	return m.engine.explain(err)
 }
 
-// Unsubscribe ends the subscription to a subject. Messages that have arrived stay. Errors: ErrNotFound.
+// Unsubscribe ends the subscription to a subject. Messages that have already arrived are kept. Errors: ErrNotFound.
 func (m *Mailbox) Unsubscribe(ctx context.Context, subject string) error {
 	_, err := pb.NewMailboxClient(m.client).Unsubscribe(ctx, &pb.UnsubscribeRequest{Mailbox: m.name, Subject: subject})
 	return m.engine.explain(err)

@@ -9,7 +9,7 @@ import (
 	pb "meshstore/meshstorev1"
 )
 
-// Version says when a record or a message was written, and how often.
+// Version says when a record or a message was written, and how many times.
 type Version struct {
 	// Number starts at 1 and is incremented by each subsequent write.
 	Number uint64

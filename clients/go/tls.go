@@ -82,7 +82,7 @@ func (c Config) tlsSettings(files credentialFiles) (*tls.Config, error) {
 	return settings, nil
 }
 
-// casOf returns the part of a bundle that may sign for a trust domain. If the bundle also has the CAs of other domains, as
+// casOf returns the part of a bundle that may sign for a trust domain. If the bundle also has the CAs of other domains, as SPIFFE
 // helpers write it for a federation, only those that name this domain are used. It returns nil if there are none.
 func casOf(domain string, bundle []byte) []byte {
 	byDomain := map[string][]byte{}
@@ -110,8 +110,8 @@ func trustDomainOf(certificate *x509.Certificate) string {
 	return ""
 }
 
-// requireServerID replaces hostname verification. Go can only turn that off along with chain verification. The program's own
-// callbacks come afterwards, and get the verified chains as usual.
+// requireServerID replaces hostname verification. Go can only disable hostname verification together with chain verification. The
+// program's own callbacks come afterwards, and get the verified chains as usual.
 func requireServerID(settings *tls.Config, pattern string) {
 	given := settings.Clone()
 	settings.InsecureSkipVerify = true

@@ -77,7 +77,8 @@ func (c *Client) transactOnce(ctx context.Context, body func(tx *Client) error) 
 	return tx.Commit(ctx)
 }
 
-// Client returns a client whose reads and writes belong to the transaction. Only they see its writes before the commit.
+// Client returns a client whose reads and writes belong to the transaction. Only its reads see the transaction's writes before the
+// commit.
 func (t *Tx) Client() *Client {
 	inside := *t.outside
 	inside.transaction = t

@@ -11,7 +11,7 @@ import (
 type Watch[C any] struct {
 	events chan Event[C]
 	stop   context.CancelFunc
-	// done is closed when err is set, before events is.
+	// done is closed after err is set, and before events is closed.
 	done chan struct{}
 	err  error
 }

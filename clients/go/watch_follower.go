@@ -35,7 +35,7 @@ type follower struct {
 	read  *pb.ReadOptions
 	// opened is when the current stream began.
 	opened time.Time
-	// left is a node that the watch has left because its data was stale.
+	// left is the node that the watch has left because its data was stale.
 	left *endpoint
 }
 
@@ -88,7 +88,7 @@ func (f *follower) run() error {
 		case err.Kind == ErrTooStale && time.Since(staleSince) > f.client.deadline:
 			return err
 		case err.Kind == ErrUnauthenticated && worked:
-			// The credentials of this stream are no longer valid. The next one shows whether there are new ones.
+			// The credentials of this stream are no longer valid. Open a new stream, which uses new credentials if there are any.
 		case !err.retryable() && err.Kind != ErrViewTooOld:
 			return err
 		}
@@ -159,7 +159,7 @@ func (f *follower) open(ctx context.Context, to *endpoint) (*heldStream, *Error)
 	return stream, nil
 }
 
-// follow delivers the events of a stream until it fails. It has worked if its node sent more than the start.
+// follow delivers the events of a stream until it fails. worked is true if the node sent more than the start message.
 func (f *follower) follow(stream *heldStream, node *endpoint) (worked bool, _ *Error) {
 	defer stream.cancel()
 	if !f.hasStarted() {
@@ -167,7 +167,7 @@ func (f *follower) follow(stream *heldStream, node *endpoint) (worked bool, _ *E
 	}
 	f.opened = time.Now()
 	silence := 3*fromMillis(f.request.ProgressMs) + progressGrace
-	// parts has the changes so far of a transaction or a snapshot that comes in several messages.
+	// parts accumulates the changes of a transaction or a snapshot that comes in several messages.
 	var parts []*pb.WatchChange
 	for {
 		var response pb.WatchResponse

@@ -1,5 +1,5 @@
-//! Lets a plain `cargo build` link the module for macOS, whose linker refuses undefined symbols by default. Python's are found in
-//! the interpreter that loads the module.
+//! Lets a plain `cargo build` link the module for macOS, whose linker refuses undefined symbols by default. Python's
+//! symbols are resolved by the interpreter that loads the module.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

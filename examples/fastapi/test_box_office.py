@@ -27,7 +27,7 @@ class Browser:
         self._http = http
 
     def ask(self, method: str, path: str, **body: object) -> httpx.Response:
-        """Repeats a request for as long as the box office asks for that."""
+        """Retries a request while the box office responds with 503, for up to `PATIENCE_S`."""
         deadline = time.monotonic() + PATIENCE_S
         while True:
             response = self._http.request(method, path, json=body or None)

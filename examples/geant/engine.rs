@@ -16,9 +16,10 @@ use serde::{Deserialize, Serialize};
 pub(crate) const MESH: &str = "geant";
 /// The prefix of the keys in shared state that record arrivals.
 pub(crate) const ARRIVALS: &str = "arrived/";
-/// Short, so that the death of an engine shows soon; longer than an election.
+/// The presence TTL: short, so that a dead engine is noticed soon, but longer than a leader election.
 pub(crate) const TTL: Duration = Duration::from_secs(5);
-/// An engine would wait for its store forever. Those of the demo end, so that stopping the cluster cleans up.
+/// How long a demo engine may be degraded before it stops. Engines normally wait for the store forever; these exit, so
+/// that stopping the cluster cleans them up.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The content of a message without a destination. It tells an engine that its link to a neighbour has failed, or works again.
@@ -75,7 +76,7 @@ async fn record_arrival(engine: &EngineRunner, delivery: &Delivery) -> Result<()
         node: engine.name().into(),
         hops: envelope.hops,
     };
-    // The key has the token of this delivery, so a demand that arrived twice would show twice.
+    // The key includes the claim token of this delivery, so a demand that arrived twice would be recorded twice.
     let key = format!("{ARRIVALS}{}/{}", arrival.demand, delivery.claim().token);
     delivery.commit(Vec::new(), Transaction::default().put_state(key, encode(&arrival))).await.map(drop)
 }

@@ -1,7 +1,8 @@
 //! The program of `scripts/demo`: 22 engines carry the 462 traffic demands of the GÉANT research network hop by hop, while an engine,
 //! a link, the leader and then the whole store fail. At the end every demand must have arrived exactly once.
 //!
-//! `scripts/demo` has started the cluster and applied the mesh. Each engine is this program again, as `geant --engine NAME`.
+//! `scripts/demo` has started the cluster and applied the mesh. Each engine is a child process of this program, started
+//! as `geant --engine NAME`.
 
 #![allow(clippy::print_stdout, reason = "a demonstration: it talks")]
 
@@ -48,7 +49,7 @@ struct Network {
 
 #[derive(Deserialize)]
 struct Traffic {
-    /// Mbit/s by the ids of source and destination.
+    /// Traffic in Mbit/s, keyed by source id and then by destination id.
     demands: BTreeMap<usize, BTreeMap<usize, f64>>,
 }
 
@@ -73,7 +74,7 @@ impl Network {
             .iter()
             .flat_map(|(source, row)| row.keys().map(move |destination| (source, destination)));
         let mut pairs: Vec<_> = pairs.collect();
-        // All sources take turns.
+        // Interleave the sources round-robin.
         pairs.sort_by_key(|(source, destination)| (**destination + self.nodes.len() - **source) % self.nodes.len());
         let demand = |(source, destination)| Some(Demand { source: name(source)?, destination: name(destination)? });
         pairs.into_iter().filter_map(demand).collect()
@@ -137,7 +138,7 @@ async fn send(client: &Client, demands: &[Demand]) -> Outcome<()> {
     Ok(())
 }
 
-/// What goes wrong while the traffic flows.
+/// The sequence of failures that is injected while the traffic flows.
 struct Story<'a> {
     client: &'a Client,
     demands: &'a [Demand],
@@ -214,7 +215,7 @@ impl Story<'_> {
         self.progress.suspend(|| println!("-- {what}\n   {}", self.path().join(" > ")));
     }
 
-    /// Has an engine report a link, and waits until the paths show that.
+    /// Has an engine report a link, and waits until the paths reflect the report.
     async fn set_link(&mut self, node: &str, peer: &str, up: bool) -> Outcome<()> {
         self.client.mailbox("demo").send(node, encode(&LinkChange { peer: peer.into(), up })).await?;
         let is_reported = |paths: &Paths| {
@@ -259,7 +260,7 @@ async fn wait_for_arrivals(client: &Client, progress: &ProgressBar, mut missing:
 
 /// Checks that each demand has arrived once, from its source at its destination, and that nothing is still under way.
 async fn verify(client: &Client, demands: &[Demand]) -> Outcome<()> {
-    // A message that was doubled would still be in a mailbox, or arrive later.
+    // A duplicated message would still be in a mailbox, or arrive later.
     if let Some(status) = client.mailboxes().list_all("").await?.first() {
         return Err(format!("the mailbox of {} is not empty: {status:?}", status.mailbox).into());
     }

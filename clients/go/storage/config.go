@@ -17,8 +17,8 @@ type Config struct {
 	Type string
 	// Meshstore has the addresses, deadlines and credentials.
 	Meshstore meshstore.Config
-	// Node is the name of the topology node that this application runs as, for GetLocalIdentity and GetMeshInfo. If it is empty, it
-	// is the node that the first of the endpoints represents, if any.
+	// Node is the name of the topology node that this application runs as, for GetLocalIdentity and GetMeshInfo. It defaults to the
+	// topology node that the first endpoint represents, if any.
 	Node string
 	// LogGroup names the log of AppendLog. Programs with the same group share one log. Default: Node, or else "default".
 	LogGroup string

@@ -71,7 +71,8 @@ type Interface interface {
 
 	// GetLocalIdentity returns the topology node that this application runs as (see Config.Node), or nil if there is none.
 	GetLocalIdentity(ctx context.Context) (*LocalIdentity, error)
-	// GetMeshInfo returns the mesh of that node. Without one it returns the only mesh of the cluster, or nil if there is none.
+	// GetMeshInfo returns the mesh of the local node. If there is no local node, it returns the only mesh of the cluster, or nil if
+	// there is none.
 	GetMeshInfo(ctx context.Context) (*MeshInfo, error)
 	// GetNodeInfo returns a node of the topology, or nil if there is none with this id.
 	GetNodeInfo(ctx context.Context, nodeID string) (*NodeInfo, error)

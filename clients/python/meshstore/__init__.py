@@ -205,9 +205,9 @@ def connect(
     the source of defaults. With `dates="written"` a string stays a `str`, even in a field that a schema declares as `datetime` or
     `date`.
 
-    Credentials are read from the environment only if you pass none, and `service` defaults to the authenticated service. A
-    forked worker that cannot read the credential files keeps those that were loaded here. `ca`, `cert` and `key` are
-    paths or PEM bytes.
+    Credentials are read from the environment only if you pass none, and `service` defaults to the authenticated service. A forked
+    worker that cannot read the credential files keeps the credentials that were loaded here. `ca`, `cert` and `key` are paths or
+    PEM bytes.
     """
     target = _connecting.target(url, credentials, env)
     service = text("service", service)

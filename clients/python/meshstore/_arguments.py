@@ -24,7 +24,7 @@ _DESCENDING = {"asc": False, "ascending": False, 1: False, "desc": True, "descen
 
 
 def milliseconds(name: str, time: Seconds) -> int:
-    """A duration in milliseconds. A positive one is never rounded to 0, since zero often means "the default"."""
+    """A duration in milliseconds. A positive duration is never rounded to 0, since zero often means "the default"."""
     seconds = _seconds(name, time)
     return max(round(min(seconds * 1000, FOREVER_MS)), 1) if seconds else 0
 
@@ -89,7 +89,7 @@ def data(name: str, value: bytes | str) -> bytes:
 
 
 def as_list(name: str, items: Iterable[T]) -> list[T]:
-    """The items of a collection. A str or a mapping is refused, since its letters or keys are never what was meant."""
+    """The items of a collection. A str or a mapping is refused, since iterating over its characters or keys is a mistake."""
     if isinstance(items, (str, bytes, Mapping)) or not isinstance(items, Iterable):
         raise wrong_type(name, "a list", items)
     return list(items)

@@ -1,4 +1,4 @@
-"""Mixed writes to one collection in one transaction. The requests and the result have the names that pymongo gives them."""
+"""Mixed writes to one collection in one transaction. The request and result classes are named as in pymongo."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ class BulkWriteResult:
 
 @dataclass
 class _Step:
-    """An encoded request, or several inserts in a row."""
+    """An encoded request, or a batch of consecutive inserts."""
 
     kind: Literal["insert", "update", "delete"]
     index: int

@@ -1,4 +1,4 @@
-"""The client, its transactions, and the data that both give access to."""
+"""The client, its transactions, and the data API that they share."""
 
 from __future__ import annotations
 
@@ -150,7 +150,7 @@ class Store(Data[M]):
     ) -> Lock[M]:
         """A lock for use in a `with` statement, which waits up to `timeout` to acquire it.
 
-        If its holder dies, it is released after `ttl`. `Lock.holder` shows `value` to others, for leader election.
+        If its holder dies, it is released after `ttl`. Other clients can read `value` with `Lock.holder`, for leader election.
         """
         return Lock(self._link, name, ttl=ttl, timeout=timeout, value=value)
 
@@ -169,7 +169,7 @@ class Store(Data[M]):
 
     @property
     def mailboxes(self) -> Mailboxes[M]:
-        """Lists mailboxes, and manages the default settings for those without their own."""
+        """Lists mailboxes, and manages the default settings for mailboxes that have none of their own."""
         return Mailboxes(self._link)
 
     def engine(
@@ -184,8 +184,8 @@ class Store(Data[M]):
     ) -> EngineRequest[M]:
         """The engine of the named mesh and node. Call `run`, to which `options` apply, or use `with` for a single presence.
 
-        If this process dies, its presence expires after `ttl`. `state` is stored as the node state while it is present.
-        `claim_time` is as for `mailbox`.
+        If this process dies, its presence expires after `ttl`. `state` is stored as the node state while the engine is present.
+        `claim_time` has the same meaning as in `mailbox`.
         """
         return EngineRequest(self._link, mesh, node, ttl=ttl, state=state, claim_time=claim_time, options=options)
 
@@ -199,7 +199,7 @@ class Store(Data[M]):
         """
         return TransactionRequest(self._link, isolation, timeout, despite_failures=despite_failures)
 
-    # `operation` cannot express that the type of `body` depends on the mode, so these signatures take its place.
+    # `operation` cannot express that the type of `body` depends on the mode, so these overloads declare it.
     @overload
     def transact(self: Store[Blocking], body: Callable[[Transaction[Blocking]], T], *, timeout: Seconds = 30) -> T: ...
     @overload
@@ -226,7 +226,7 @@ class Store(Data[M]):
 
     @property
     def registry(self) -> Registry[M]:
-        """Data contracts, and what teams record about them."""
+        """The registry of data contracts, with their validation results, runs, issues, comments and approvals."""
         return Registry(self._link)
 
     def collections(self) -> Pages[M, Fields]:
@@ -240,9 +240,10 @@ class Store(Data[M]):
 
     @operation
     async def apply_manifest(self, manifest: str | Mapping[str, Any], *, dry_run: bool = False) -> Fields:
-        """Declares the collections of a manifest, in YAML or as a dict, and requests the access that it asks for.
+        """Declares the collections of a manifest, in YAML or as a dict, and submits its access requests.
 
-        The result has an item in `collections` or `requests` for each, with an `error` if it failed.
+        The result has an item in `collections` for each collection and in `requests` for each access request. A failed item has
+        an `error`.
         """
         manifest = manifest if isinstance(manifest, str) else _json.dumps_object("manifest", manifest)
         request = {"service": self._link.service, "manifest": manifest, "dry_run": dry_run}
@@ -284,13 +285,13 @@ class Client(Store[M], Scope[M, "Client[M]"]):
     async def _exit(self, *, failed: bool) -> None:
         resources = self._link.resources
         try:
-            # First, since their handlers may still need the client.
+            # Close the runners first, since their handlers may still need the client.
             await self._mode.finish(*[runner.close() for runner in list(resources.runners)])
         finally:
             self._link.connector.closed = True
         # Errors are ignored: claims, leases and the session expire automatically.
         with suppress(Error):
-            # Before the engines leave, after which their acknowledgements would be refused.
+            # Close the consumers before the engines leave, since their acknowledgements would be refused afterwards.
             await self._mode.finish(*[consumer.close() for consumer in list(resources.consumers)])
         with suppress(Error):
             for watch in list(resources.watches):

@@ -1,4 +1,4 @@
-"""Hands the outcomes of native calls to the futures of an event loop: that of asyncio, or the hub of gevent."""
+"""Delivers the results of native calls to the futures of an asyncio event loop or a gevent hub."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Collects the settings of a connection from arguments, files and the environment. No error shows a secret."""
+"""Collects the settings of a connection from arguments, files and the environment. Error messages never contain secrets."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Credentials(TypedDict, total=False):
 
 @dataclass(frozen=True)
 class Source:
-    """A certificate, a key or a token. If it has a path, the native module reads that file again when it changes."""
+    """A certificate, a key or a token. If it has a path, the native module reloads the file when it changes."""
 
     content: bytes = field(repr=False)
     path: str | None = None
@@ -43,7 +43,7 @@ class Source:
 
 @dataclass(frozen=True)
 class Settings:
-    """The resolved settings of a connection, as the native module takes them."""
+    """The resolved settings of a connection, in the form that the native module expects."""
 
     url: str
     ca: Source | None
@@ -98,7 +98,7 @@ class Target:
         return self
 
 
-# What multiprocessing pickles is not stored, and goes to the program's own workers.
+# Pickles made by multiprocessing may contain secrets: they are not stored, and go only to the program's own workers.
 ForkingPickler.register(Target, Target._reduce_with_secrets)
 
 
@@ -121,7 +121,7 @@ def target(url: str | None, credentials: Credentials, env: Mapping[str, str] | N
 
 
 def _absolute(name: str, source: object) -> object:
-    """Makes a path mean the same file in a process with another working directory."""
+    """Makes a path absolute, so that it stays valid in a process with another working directory."""
     if name in ("token", "server_id") or not isinstance(source, (str, os.PathLike)):
         return source
     return Path(source).absolute()
@@ -159,6 +159,7 @@ def _read(name: str, source: object) -> Source:
         return Source(path.read_bytes(), str(path) if path.is_file() else None)
     except (OSError, ValueError) as error:
         reason = getattr(error, "strerror", None) or "this is no path"
-    # Outside of the handler, so that the original error, which shows the path, is not attached: it may be the secret itself.
+    # Raise outside the `except` block, so that the original error is not chained. It shows the path, which may be the secret
+    # itself.
     is_secret = name in _SECRET_FILES or _SECRET.search(str(source)) or "-----" in str(source)
     raise invalid(name, f"the file {'' if is_secret else f'{source} '}cannot be read: {reason}")

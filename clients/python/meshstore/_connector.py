@@ -19,7 +19,7 @@ from ._process import ProcessLocal
 
 @dataclass
 class Resources:
-    """What a client and its handles have open in one process. Closing the client releases it."""
+    """The resources that a client and its handles hold in one process. Closing the client releases them."""
 
     connection: _native.Connection | None = None
     # Strong references: a lock must not be released because a variable went out of scope.
@@ -33,7 +33,7 @@ class Connector:
     """State shared by all handles of one client."""
 
     def __init__(self, target: Target, connection: _native.Connection | None) -> None:
-        """`connection` is None for a copy from a pickle."""
+        """`connection` is None for an unpickled copy."""
         self._target = target
         self._is_copy = connection is None
         self.closed = False
@@ -61,5 +61,5 @@ class Connector:
 
 @functools.lru_cache(maxsize=16)
 def _shared_connection(settings: Settings, pid: int) -> _native.Connection:
-    """A worker of a pool gets a new copy of a client with each task. They share a connection, or sessions would pile up."""
+    """A pool worker gets a new copy of the client for each task. The copies share a connection, or sessions would pile up."""
     return _native.Connection.lazy(settings)

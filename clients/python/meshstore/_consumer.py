@@ -17,8 +17,8 @@ if TYPE_CHECKING:
 class Consumer(Scope[M, "Consumer[M]"], Stream[M, "Delivery[M]"]):
     """Hands out the messages of a mailbox one at a time, and receives and acknowledges them in batches.
 
-    A loop over it ends when it or the client is closed. Messages that have waited here for 250 ms are released for other
-    consumers. Use it in `with`, or close it: the acknowledgements that are left when the process exits are lost.
+    Iteration ends when the consumer or the client is closed. Messages that have been buffered for 250 ms are released to other
+    consumers. Use it in `with`, or close it: acknowledgements that are still pending when the process exits are lost.
     """
 
     def __init__(self, link: Link[M], mailbox: Mailbox[M], native: _native.Consumer) -> None:
@@ -38,9 +38,10 @@ class Consumer(Scope[M, "Consumer[M]"], Stream[M, "Delivery[M]"]):
         return delivery
 
     def ack(self, delivery: Delivery[M]) -> None:
-        """Acknowledges a message with the request for the next batch, or within 250 ms. It never waits, so it is not awaited.
+        """Queues an acknowledgement, sent with the next batch request or within 250 ms. It never blocks, so it is not awaited.
 
-        If the process dies before that, the message is delivered again. To know that it is deleted, call `delivery.ack()`.
+        If the process dies before the acknowledgement is sent, the message is redelivered. To wait until the message is deleted,
+        call `delivery.ack()`.
         """
         claim = self._mailbox._claim("delivery", "a Delivery", delivery)
         if delivery.message.receiver != self._mailbox.name:
@@ -54,7 +55,7 @@ class Consumer(Scope[M, "Consumer[M]"], Stream[M, "Delivery[M]"]):
 
     @operation
     async def close(self) -> None:
-        """Sends the acknowledgements, and releases the prefetched messages. Those that were handed out stay claimed."""
+        """Sends the pending acknowledgements, and releases the prefetched messages. Messages already handed out stay claimed."""
         await self._exit(failed=False)
 
     def __repr__(self) -> str:
@@ -68,7 +69,7 @@ class Consumer(Scope[M, "Consumer[M]"], Stream[M, "Delivery[M]"]):
         try:
             await self._mode.finish(self._native.close())
         except Error:
-            # It must not hide the exception that is leaving the block.
+            # Do not mask the exception that is propagating from the block.
             if not failed:
                 raise
 

@@ -23,7 +23,7 @@ class Contract:
     document: dict[str, Any] = field(default_factory=dict)
     """The other sections, as the standard names them: `schema`, `description`, `team` and so on."""
 
-    # The registry sets these.
+    # The registry sets the following fields.
     owner: str = field(default="", init=False)
     compatibility: str = field(default="backward", init=False)
     review: dict[str, Any] | None = field(default=None, init=False)
@@ -53,7 +53,7 @@ def _id_and_name_keys(document: dict[str, Any]) -> tuple[str, str]:
 
 
 def stored_contract(item: dict[str, Any]) -> Contract:
-    """The contract in a response of the registry."""
+    """Builds a `Contract` from an item in a registry response."""
     contract = Contract.from_dict(item["document"] or {})
     for name in ("id", "name", "version", "status", "owner", "compatibility", "review", "deprecation"):
         setattr(contract, name, item.get(name))

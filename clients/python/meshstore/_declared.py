@@ -1,7 +1,7 @@
-"""Gives values the types that a schema declares for them, whoever wrote them.
+"""Converts values to the types that their schema declares, regardless of which client wrote them.
 
-A node names these fields in the `typed_fields` of its responses. A value that is not of its declared type, since it is older than
-the schema, stays as it is.
+A node lists the declared fields in the `typed_fields` of its responses. A value that predates the schema and does not have the
+declared type is left unchanged.
 """
 
 from __future__ import annotations
@@ -54,12 +54,12 @@ def loads(text: str, typed_fields: Sequence[Fields]) -> Any:
     """Reads JSON as dicts and lists."""
     if any(field["type"] == "decimal" for field in typed_fields):
         return resolve(parse(text, typed_fields))
-    # Only decimals need the digits of numbers, and with them a walk through the whole value.
+    # Only decimals need the exact digits of numbers, which costs a traversal of the whole value.
     return _convert_fields(_json.loads(text), typed_fields, _from_text)
 
 
 def parse(text: str, typed_fields: Sequence[Fields]) -> Any:
-    """Reads JSON for a class, with `Number` and `Text` wherever there is a choice."""
+    """Parses JSON for a model. Values whose type depends on the model's field are returned as `Number` or `Text`."""
     return _convert_fields(_json.loads(text, parse_float=Number), typed_fields, _with_choice)
 
 
@@ -107,7 +107,7 @@ def _from_text(value: object, declared: str) -> object:
     try:
         if declared == "datetime":
             return _json.read_datetime(value)
-        # The parsers of these two also take forms that a schema refuses.
+        # Match the pattern first: the date and UUID parsers also accept forms that a schema rejects.
         if declared == "date" and _DATE.fullmatch(value):
             return date.fromisoformat(value)
         return UUID(value) if declared == "uuid" and _UUID.fullmatch(value) else value

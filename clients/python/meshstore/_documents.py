@@ -24,12 +24,12 @@ Permission = Literal["read", "write", "admin"]
 
 
 class Index:
-    """An index of a collection, such as `Index("customer", "-at")`. A minus means descending."""
+    """An index of a collection, such as `Index("customer", "-at")`. A leading `-` means descending."""
 
     def __init__(
         self, *fields: str, unique: bool = False, text: bool = False, filter: Filter | None = None, name: str = ""
     ) -> None:
-        """`text` makes the index that `$text` searches. With `filter` it holds only the documents that match."""
+        """`text` creates the full-text index for `$text`. `filter` creates a partial index of the matching documents."""
         self._fields: Fields = {
             "name": name,
             "fields": sort_fields(fields),
@@ -50,7 +50,7 @@ class Updated:
 
 
 class Collection(Handle[M], Generic[M, T]):
-    """Documents. Filters and updates are MongoDB's, with the stored names of fields. The filter `{}` means all.
+    """A collection of documents. Filters and updates use MongoDB syntax and the stored field names. `{}` matches all.
 
     Empty lists and updates are no-ops. A collection that has not been declared raises `NotFound`.
     """
@@ -131,8 +131,8 @@ class Collection(Handle[M], Generic[M, T]):
     ) -> Pages[M, T]:
         """All documents that match, as of one revision.
 
-        With `fields` they have only these and `_id`; it may also be a projection, such as `{"secret": 0}`. `related` names
-        references to follow; they appear in `_related`.
+        `fields` restricts the documents to the given fields and `_id`; it may also be a projection, such as `{"secret": 0}`.
+        `related` names references to follow; the referenced documents appear in `_related`.
 
         `sort` is `"-at"`, `["name", "-at"]`, `[("name", 1), ("at", -1)]` or `{"at": -1}`. `limit=0` returns nothing.
         """
@@ -337,7 +337,7 @@ class Collection(Handle[M], Generic[M, T]):
 
 
 class _DocumentWatch(Watch[M, T]):
-    """Changes do not name the declared types of fields, so this watch asks for them when it starts."""
+    """Change events do not include the declared field types, so this watch fetches them when it starts."""
 
     def __init__(self, link: Link[M], query: Fields, decoder: Decoder[T], *, after: int | None, current: bool) -> None:
         self._collection = {"service": query["service"], "collection": query["collection"]}

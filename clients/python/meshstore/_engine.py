@@ -1,7 +1,8 @@
 """A mesh engine: the presence of a node, its link reports and paths, and the mailbox with its address.
 
-The native module keeps the presence alive. The mailbox writes with the presence's fence and claims with its lease. So a process
-that was replaced can neither send nor acknowledge, and the messages that a dead one had claimed go to its successor.
+The native module keeps the presence alive. The mailbox writes with the presence's fencing token, and claims messages under its
+lease. A process that was replaced can therefore neither send nor acknowledge, and the messages claimed by a dead process go to
+its successor.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ class ReportedLinks:
 
 
 class Engine(Lease[M], Stream[M, Delivery[M]]):
-    """A node of a mesh that is present until it leaves. A loop over it claims its messages, until the presence ends.
+    """A node of a mesh that is present until it leaves. Iterating over it claims its messages, until the presence ends.
 
     It is also the lease of that presence: keys that are written with `lease=engine` are deleted when it ends.
     """
@@ -56,23 +57,23 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
         self.name = name
         """The name of the node in its mesh."""
         self.address = guard.address()
-        """What names its mailbox, node state and grants: its name, or `MESH/NAME` if a node of another mesh had that first."""
+        """The name of its mailbox, node state and grants: the node's name, or `MESH/NAME` if another mesh had it first."""
         self.token = guard.token
         """The fencing token, which is greater than those of all earlier presences of the node."""
         self.client: Store[M] = Store(fenced)
         """A client whose writes raise `LockLost` once the presence has ended."""
         self.mailbox: Mailbox[M] = Mailbox(fenced, self.address, claim_time=claim_time, lease=self.id, mesh=mesh)
-        """The mailbox, for batches, dead letters and settings. A receiver's name stands for the node of this mesh."""
+        """The mailbox, for batches, dead letters and settings. Receiver names are resolved within this mesh."""
         self._graph = SharedGraph(name, partial(self._link.native.follow_graph, name, self.address))
 
     @operation
     async def report_link(self, peer: str, *, up: bool = True, latency: Seconds | None = None, loss: float = 0) -> int:
-        """Reports how the link to a node works, and returns the revision. What differs little from before costs no write."""
+        """Reports the state of the link to a peer, and returns the revision. A nearly unchanged report causes no write."""
         return (await self._report_links({text("peer", peer): LinkReport(up, latency, loss)})).revision
 
     @operation
     async def report_links(self, links: Mapping[str, LinkReport]) -> ReportedLinks:
-        """Reports up to 1,000 links at one revision. Earlier reports about other peers stay."""
+        """Reports up to 1,000 links at one revision. Earlier reports about other peers are kept."""
         if not isinstance(links, Mapping):
             raise wrong_type("links", "a dict of LinkReport by peer", links)
         return await self._report_links(links)
@@ -84,7 +85,10 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
 
     @operation
     async def report_failure(self, revision: int, reason: str) -> int:
-        """Reports that the node could not apply a revision. Until its next report, a change up to that is not confirmed."""
+        """Reports that the node could not apply a revision.
+
+        Until the node's next report, changes up to that revision are not confirmed.
+        """
         return await self._report_revision(revision, text("reason", reason))
 
     @operation
@@ -110,7 +114,7 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
         delay: Seconds = 0,
         ttl: Seconds | None = None,
     ) -> Sent:
-        """Puts a message into the mailbox of a node of this mesh, whether that is present or not."""
+        """Puts a message into the mailbox of a node of this mesh, whether or not that node is present."""
         return (await self.mailbox._send([Outgoing(receiver, content, dedup_key, id, envelope, delay, ttl)]))[0]
 
     @operation
@@ -134,7 +138,7 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
 
     @operation
     async def receive(self, timeout: Seconds | None = None) -> Delivery[M] | None:
-        """Claims the next message, and waits for it also through a change of the leader.
+        """Claims the next message, and keeps waiting across leader changes.
 
         Returns None after `timeout`, or once the presence has ended; `lost` tells which. Raises `LockLost` if another process
         has joined as this node.
@@ -143,7 +147,7 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
 
     @operation
     async def leave(self) -> None:
-        """Ends the presence, with the node's state and link reports. A process that has replaced this one stays."""
+        """Ends the presence, deleting the node's state and link reports. A process that replaced this one is unaffected."""
         await self._release()
 
     def __repr__(self) -> str:
@@ -179,7 +183,7 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
                     raise
                 return None
             except Unavailable:
-                # The presence is lost if this goes on for too long.
+                # Keep trying: if the outage lasts too long, the presence is lost and the loop ends.
                 pass
             wait_ms = round((deadline - time.monotonic()) * 1000)
             if wait_ms <= 0 and not self.lost:
@@ -208,7 +212,7 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
 
 
 class EngineRequest(EngineRunner[M], Scope[M, Engine[M]]):
-    """An engine that either runs, or has a single presence that begins with `with` or `join`."""
+    """An engine that is either started with `run`, or given a single presence by `with` or `join`."""
 
     def __init__(
         self,
@@ -226,7 +230,7 @@ class EngineRequest(EngineRunner[M], Scope[M, Engine[M]]):
 
     @operation
     async def join(self) -> Engine[M]:
-        """Makes the node present, until the engine leaves or the client is closed. It replaces a process of the same name."""
+        """Makes the node present, until the engine leaves or the client is closed. Replaces any process joined as this node."""
         return await self._join()
 
     async def _join(self) -> Engine[M]:

@@ -23,14 +23,17 @@ if TYPE_CHECKING:
 
 
 class EngineOptions(RunOptions, total=False):
-    """How an engine runs."""
+    """The options of an engine runner."""
 
     cache: str | os.PathLike[str] | None
-    """Keeps the graph and the services in this file, and serves reads from it at the next start until the store responds."""
+    """A file that caches the graph and the services. After a restart, reads are served from it until the store responds."""
     assume_links: bool
     """Whether the links to all neighbours count as up until the engine reports otherwise. Default: True."""
     handle_transit: bool
-    """Whether the handler also gets the mail for other nodes. What it does not settle is then forwarded. Default: False."""
+    """Whether the handler also gets the mail for other nodes.
+
+    Messages that the handler does not settle are then forwarded. Default: False.
+    """
 
 
 @dataclass(frozen=True)
@@ -66,9 +69,9 @@ class Resolved:
     """The instances of a service."""
 
     instances: list[Instance]
-    """The nearest come first, and those with equal cost in order of their nodes' names."""
+    """Ordered by cost, then by node name."""
     age: float
-    """How many seconds ago the store last confirmed them: up to about 5 while the engine is connected."""
+    """How many seconds ago the store last confirmed the instances: up to about 5 while the engine is connected."""
 
 
 @dataclass(frozen=True)
@@ -77,7 +80,7 @@ class Presence(Generic[M]):
 
     address: str
     lease: int
-    """For `lease=`: what is written with it is deleted when this presence ends."""
+    """The lease id. Records written with it as `lease=` are deleted when this presence ends."""
     token: int
     """The fencing token."""
     client: Store[M]
@@ -87,8 +90,8 @@ class Presence(Generic[M]):
 class EngineRunner(Runner[M]):
     """A node of a mesh that is present while it runs. It forwards the mail for other nodes, and rejoins after any outage.
 
-    Links, services, state and subscriptions can be declared at any time. That never waits, so it is not awaited: the runner
-    writes them in the background, and again whenever it rejoins. `ready` waits until they are written.
+    Links, services, state and subscriptions can be declared at any time. These methods never block and are not awaited: the
+    runner writes the declarations in the background, and again whenever it rejoins. `ready` waits until they are written.
     """
 
     def __init__(
@@ -121,7 +124,7 @@ class EngineRunner(Runner[M]):
         self._run_settings = run_settings(options, EngineOptions)
 
     def advertise(self, name: str, *, port: int = 0, tags: Iterable[str] = (), ready: bool = True) -> None:
-        """Advertises a service, or replaces the one with its name. One that is not `ready` is shown, but never resolved."""
+        """Advertises a service, replacing any with the same name. Unless it is `ready`, it is listed but never resolved."""
         service = {"name": text("name", name), "port": port, "tags": as_list("tags", tags)}
         self._native_runner.advertise({**service, "ready": _flag("ready", ready)})
 
@@ -130,7 +133,7 @@ class EngineRunner(Runner[M]):
         self._native_runner.withdraw(text("name", name))
 
     def report_link(self, peer: str, *, up: bool = True, latency: Seconds | None = None, loss: float = 0) -> None:
-        """Reports how the link to a node works. A report about a node that is not in the mesh has no effect."""
+        """Reports the state of the link to a peer. A report about a node that is not in the mesh has no effect."""
         self._native_runner.report_link(link_fields(text("peer", peer), LinkReport(up, latency, loss)))
 
     def set_state(self, state: object) -> None:
@@ -140,7 +143,7 @@ class EngineRunner(Runner[M]):
     def subscribe(self, subject: str) -> None:
         """Subscribes to a subject whenever the engine is present.
 
-        If the store refuses that, a run fails to start, and a running engine is degraded until you `unsubscribe`.
+        If the store refuses the subscription, a run fails to start, and a running engine is degraded until you `unsubscribe`.
         """
         self._native_runner.subscribe(text("subject", subject))
 
@@ -150,7 +153,10 @@ class EngineRunner(Runner[M]):
 
     @operation
     async def presence(self) -> Presence[M]:
-        """The current presence. It ends when the engine is cut off, so get it anew for each use. Waits while the engine joins."""
+        """The current presence. Waits while the engine is joining.
+
+        A presence ends when the engine is disconnected for too long, so call this method again for each use.
+        """
         return await self._presence()
 
     @operation
@@ -170,7 +176,7 @@ class EngineRunner(Runner[M]):
 
     @operation
     async def route(self, destination: str, content: bytes | str, *, ttl: Seconds | None = None) -> Sent:
-        """Sends a message hop by hop to a node. It waits for a path until `ttl` is over."""
+        """Sends a message hop by hop to a node. The message waits for a path until `ttl` expires."""
         if not text("destination", destination):
             raise invalid("destination", "must be the name of a node")
         return await self._send(Outgoing(self.name, content, envelope=Envelope(destination=destination), ttl=ttl))
@@ -187,7 +193,7 @@ class EngineRunner(Runner[M]):
 
     @operation
     async def resolve(self, service: str) -> Resolved:
-        """The ready instances of a service, without those on drained or unreachable nodes. They are served like the paths."""
+        """The ready instances of a service, without those on drained or unreachable nodes. Served locally, like `paths`."""
         resolved = await self._mode.wait(self._native_runner.resolve(text("service", service)))
         return Resolved([Instance(**fields) for fields in resolved["instances"]], resolved["age"])
 
@@ -205,10 +211,10 @@ class EngineRunner(Runner[M]):
 
     @property
     def _state(self) -> _RunState:
-        """It is made when it is first used. Until then, this object can be pickled, or passed to a forked child."""
+        """The runner's state, created on first use. Until then, this object can be pickled or passed to a forked child."""
         if not self._is_runner:
             native = self._link.connection.engine_runner(self._settings, self._run_settings)
-            # Threads that race all get the winner's.
+            # If several threads race, they all get the state that was stored first.
             graph = SharedGraph(self.name, native.follow_graph)
             vars(self).setdefault("_run_state", _RunState(self._link.pin(), native, graph))
         state: _RunState = vars(self)["_run_state"]
@@ -243,7 +249,7 @@ class EngineRunner(Runner[M]):
 @dataclass(frozen=True)
 class _RunState:
     link: Link[Any]
-    """It is pinned, so that it refuses to be pickled."""
+    """Pinned, so that pickling it fails."""
     native: _native.Runner
     graph: SharedGraph
 

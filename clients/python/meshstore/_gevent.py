@@ -1,7 +1,7 @@
 """Lets other greenlets run while a blocking call waits, if gevent has patched the sockets of the program.
 
 The call then runs in the background, as for asyncio, and the hub watches the mailbox in which its outcome arrives. gevent is
-looked for at each call, because gunicorn patches its workers after it has preloaded the application.
+detected on each call, because gunicorn patches its workers after it has preloaded the application.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _READABLE = 1
 
 
 class HubCalls:
-    """The calls for which the greenlets of one thread wait."""
+    """The native calls that the greenlets of one thread are waiting for."""
 
     def __init__(self, hub: Any) -> None:
         self._new_future = importlib.import_module("gevent.event").AsyncResult
@@ -37,11 +37,12 @@ class HubCalls:
             return cast("R", future.get())
         finally:
             self._mailbox.cancel(ticket)
-            # A lock acquired just as a timeout fires is released by dropping it, but the traceback references the future.
+            # A lock acquired just as a timeout fires is released when it is dropped. Clear the future, since the traceback keeps
+            # it alive.
             future.set(None)
 
     def acquire(self, pending: Pending[R], undo: Callable[[R], Pending[Any]]) -> R:
-        """Makes a call that opens something on the cluster. If the greenlet gives up, `undo` ends that once it is open."""
+        """Runs a call that acquires a resource. If the greenlet is interrupted, `undo` releases it once it is acquired."""
 
         def undo_when_done(done: Any) -> None:
             if done.successful():
@@ -55,7 +56,7 @@ class HubCalls:
             raise
 
     def finish(self, *pendings: Pending[Any]) -> None:
-        """Makes clean-up calls, which complete even if the greenlet gives up."""
+        """Makes clean-up calls, which complete even if the greenlet is interrupted."""
         futures = [self._start(pending) for pending in pendings]
         for future in futures:
             future.get()
@@ -82,7 +83,7 @@ _by_hub: ProcessLocal[weakref.WeakKeyDictionary[object, HubCalls]] = ProcessLoca
 
 def hub_calls() -> HubCalls | None:
     """The `HubCalls` of this thread, or None if the caller should block the thread."""
-    # Another thread may be in the middle of importing it.
+    # Another thread may be in the middle of importing the module.
     is_patched = getattr(sys.modules.get("gevent.monkey"), "is_module_patched", None)
     if is_patched is None or not is_patched("socket"):
         return None

@@ -6,7 +6,7 @@ in their JSON representation, which nodes keep byte for byte, and which makes no
     "2026\u002d01-31T12:00:00.000000Z"   "2026\u002d01-31"   "123e4567\u002de89b-..."   the first hyphen is escaped
     19.90E-0                                                                            the exponent is -0
 
-No encoder spells a str or a float like that. So a str that looks like a date stays a str.
+No encoder writes a str or a float like that, so a str that looks like a date stays a str.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _PATTERN_OPTIONS = {re.IGNORECASE: "i", re.MULTILINE: "m", re.DOTALL: "s", re.VE
 _STORABLE = (
     "dict, list, tuple, str, int, float, bool, None, datetime, date, Decimal, UUID, Enum, a dataclass or a model"
 )
-# Matches every string, so that a search never begins inside one. The group is set for marked strings that are not names.
+# Matches every string, so that a search never begins inside one. The group is set for marked strings, except keys.
 _STRING = re.compile(r'"([0-9a-f]{4,8}\\u002[dD][0-9a-fTZ:.-]{5,27})"(?!\s*:)|"[^"\\]*(?:\\.[^"\\]*)*"')
 _TIME = re.compile(r"(\d{4}-\d\d-\d\d)[Tt ](\d\d:\d\d:\d\d)(?:\.(\d+))?(?:[Zz]|([+-]\d\d:\d\d))")
 
@@ -58,7 +58,7 @@ def dumps(name: str, value: object) -> str:
 
 
 def dumps_object(name: str, value: object) -> str:
-    """Like `dumps`, for what must be a JSON object."""
+    """Like `dumps`, for a value that must be a JSON object."""
     if not isinstance(value, Mapping) and not _models.is_model(type(value)):
         raise wrong_type(name, "a dict", value)
     return dumps(name, value)
@@ -81,9 +81,9 @@ def _extended(name: str, query: object) -> object:
 
 
 def _with_extended_json(name: str, value: object, *, in_query: bool) -> object:
-    """Writes each compiled pattern as Extended JSON, and in a query each datetime, so that the node compares it by time."""
+    """Converts compiled patterns to Extended JSON. In a query it also converts datetimes, so the node compares them as times."""
     if isinstance(value, Mapping):
-        # Of the operators of an update, only `$pull` holds filters.
+        # `$pull` is the only update operator that contains filters.
         return {
             key: member
             if key == "$date" or (name == "update" and key != "$pull")
@@ -184,7 +184,7 @@ def _write_marked(text: str) -> str:
     return '"' + text.replace("-", _HYPHEN, 1) + '"'
 
 
-# A subclass comes before its base.
+# Subclasses must precede their base classes, since the first `isinstance` match wins.
 _WRITERS: dict[type, Callable[[Any], str]] = {
     str: encode_basestring,
     bool: lambda value: "true" if value else "false",
@@ -208,7 +208,7 @@ def loads(text: str, parse_float: Callable[[str], object] | None = None) -> Any:
         parse_float = parse_float or number
     if _HYPHEN not in text and _HYPHEN_OF_JAVASCRIPT not in text:
         return json.loads(text, parse_float=parse_float)
-    # The parser does not show escapes. So each marked string is replaced by NaN, which JSON cannot contain otherwise.
+    # The parser does not expose escapes, so each marked string is replaced by NaN, which JSON cannot contain otherwise.
     marked: list[object] = []
 
     def replace_marked(string: re.Match[str]) -> str:

@@ -14,7 +14,7 @@ from ._writes import WriteTracker
 from .errors import Closed, NotFound, UnsupportedType
 
 Fields = dict[str, Any]
-"""A protobuf message, by the names of its fields."""
+"""A protobuf message as a dict, keyed by field name."""
 
 Dates = Literal["declared", "written"]
 """Whether a field that a schema declares as a date or a time is read as that type, or as the type that was written."""
@@ -23,7 +23,7 @@ Dates = Literal["declared", "written"]
 def _trace_headers() -> dict[str, str]:
     """The W3C headers that name the current span, if the program uses OpenTelemetry."""
     trace = sys.modules.get("opentelemetry.trace")
-    # Another thread may be in the middle of importing it.
+    # Another thread may be in the middle of importing the module.
     if not (current_span := getattr(trace, "get_current_span", None)):
         return {}
     span = current_span().get_span_context()
@@ -44,12 +44,12 @@ class Link(Generic[M]):
     service: str
     deadline_ms: int | None = None
     pinned: _native.Connection | None = None
-    """Set for objects that belong to one process, such as a transaction or a lock. In a forked child it raises `Closed`."""
+    """Set for objects that belong to one process, such as a transaction or a lock. Using it in a forked child raises `Closed`."""
     writes: WriteTracker | None = None
     """Set inside a transaction."""
     dates: Dates = "declared"
     trace: Mapping[str, str] | None = None
-    """The W3C headers of the trace to which calls belong unless the program is in a span of its own."""
+    """The W3C trace headers that calls use unless the program has an active span."""
 
     @property
     def closed(self) -> bool:
@@ -90,14 +90,14 @@ class Link(Generic[M]):
         return vars(self)
 
     def prepare(self, method: str, request: Fields) -> _native.Pending[Fields]:
-        """A call that has not been made yet."""
+        """Builds a call without starting it."""
         return self.connection.call(method, request, **self.trace_headers())
 
     def call(self, method: str, request: Fields) -> Awaitable[Fields]:
         return self.mode.wait(self.prepare(method, request))
 
     async def call_if_found(self, method: str, request: Fields, *, kind: str | None = None) -> Fields | None:
-        """Like `call`, but returns None if the item does not exist. With `kind`, other missing items stay errors."""
+        """Like `call`, but returns None if the item does not exist. With `kind`, a `NotFound` of any other kind is raised."""
         try:
             return await self.call(method, request)
         except NotFound as error:
@@ -106,7 +106,7 @@ class Link(Generic[M]):
             return None
 
     def write_if_implemented(self, method: str, request: Fields) -> Awaitable[Fields | None]:
-        """Like `call`, for a write with a fallback. Returns None if a node does not implement it; it was then not executed."""
+        """Like `call`, for a write with a fallback. Returns None, with nothing written, if the node does not implement it."""
         return self.mode.wait(self.connection.write_if_implemented(method, request, **self.trace_headers()))
 
     async def write(self, method: str, request: Fields) -> int:

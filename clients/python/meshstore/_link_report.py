@@ -1,4 +1,4 @@
-"""What an engine reports about its links."""
+"""The link reports of an engine."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from .errors import wrong_type
 
 @dataclass(frozen=True)
 class LinkReport:
-    """What a node observes about its link to another."""
+    """The state of a link to a peer, as observed by one node."""
 
     up: bool = True
     latency: Seconds | None = None
-    """None: not measured."""
+    """None if it was not measured."""
     loss: float = 0.0
-    """The share of packets that are lost, 0 to 1."""
+    """The packet loss rate, from 0 to 1."""
 
 
 def link_fields(peer: str, report: LinkReport) -> Fields:

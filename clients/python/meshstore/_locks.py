@@ -1,4 +1,4 @@
-"""Leases, and locks with fencing tokens. The native module keeps them alive, also while Python is busy."""
+"""Leases, and locks with fencing tokens. The native module keeps them alive, even while Python is busy."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def lease_id(lease: Lease[M] | int | None) -> int | None:
 
 
 async def release_oldest(entered: deque[L], *, quietly: bool) -> None:
-    """Ends a `with` block. A child that was forked within the block has entered none, and releases nothing."""
+    """Ends a `with` block. In a child that was forked within the block, `entered` is empty and nothing is released."""
     if entered:
         await entered.popleft()._release(quietly=quietly)
 
@@ -96,7 +96,7 @@ class LeaseRequest(Scope[M, Lease[M]]):
 
 
 class HeldLock(Lease[M]):
-    """A lock that you hold, with the lease that holds it."""
+    """An acquired lock, together with its lease."""
 
     def __init__(self, link: Link[M], guard: _native.LeaseGuard) -> None:
         from ._client import Store  # noqa: PLC0415 (a store has locks, and a lock has a store)

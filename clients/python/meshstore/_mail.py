@@ -1,4 +1,4 @@
-"""What is sent: messages with their envelopes, publications and relays, and what became of them."""
+"""Outgoing mail: messages with their envelopes, publications and relays, and the results of sending them."""
 
 from __future__ import annotations
 
@@ -21,18 +21,21 @@ _LAST_MS = 253_402_300_799_999
 
 @dataclass(frozen=True)
 class Envelope:
-    """What a message carries besides its content. It stays with the message when that is forwarded."""
+    """The metadata of a message. It is preserved when the message is forwarded."""
 
     headers: Mapping[str, str] = field(default_factory=dict, hash=False)
-    """Up to 64, with 8 KiB in total. The store adds `traceparent` if the sender is in a span."""
+    """Up to 64 headers, with 8 KiB in total. The store adds `traceparent` if the sender is in a span."""
     origin: str = ""
     """The first sender. The store sets it when the message has a destination or is forwarded."""
     destination: str = ""
     """The final receiver. Running engines route by it."""
     hop_limit: int = 0
-    """A message that is forwarded more often arrives as a dead letter. 0: 64 with a destination, and otherwise no limit."""
+    """The maximum number of hops, after which the message arrives as a dead letter.
+
+    0 selects the default: 64 if there is a destination, and otherwise no limit.
+    """
     hops: int = 0
-    """How often the message was forwarded."""
+    """How many times the message was forwarded."""
     expires_at: datetime | None = None
     """When the message is deleted instead of delivered. A sender's `ttl` sets it by the cluster's clock."""
     reply_to: str = ""
@@ -47,7 +50,7 @@ class Envelope:
 
 @dataclass(frozen=True)
 class Service:
-    """As a receiver: the nearest instance of this service in the sender's mesh. Only engines can send to it."""
+    """A receiver that resolves to the nearest instance of a service in the sender's mesh. Only engines can send to it."""
 
     name: str
 
@@ -71,7 +74,7 @@ class Outgoing:
     dedup_key: str = ""
     """If this sender has used the key for this receiver within the mailbox's `dedup_window`, the message is dropped."""
     id: str = ""
-    """Replaces the message with this id. Without it the store chooses one."""
+    """The message id. An existing message with this id is replaced. If it is empty, the store generates one."""
     envelope: Envelope | None = None
     delay: Seconds = 0
     """The message is not delivered for this long."""
@@ -94,12 +97,12 @@ class Publication:
 
 @dataclass(frozen=True)
 class Relay:
-    """A received message that is passed on with its id, envelope and content. The same commit must acknowledge it."""
+    """A received message that is passed on with its id, envelope and content. The same commit must acknowledge the original."""
 
     delivery: Delivery[Any]
     receiver: str
     headers: Mapping[str, str] | None = None
-    """They replace those with the same names."""
+    """Headers to add. They replace existing headers with the same names."""
     delay: Seconds = 0
 
 
@@ -108,20 +111,20 @@ Mail = Union[Outgoing, Publication, Relay]
 
 @dataclass(frozen=True)
 class Sent:
-    """What became of an outgoing message."""
+    """The result of sending a message."""
 
     id: str
-    """Of a duplicate, the id of the first message."""
+    """The message id. For a duplicate, the id of the original message."""
     duplicate: bool
     revision: int
     subscribers: int = 0
     """The number of subscribers that got a publication."""
     missed: int = 0
-    """The number of subscribers that missed it because their mailboxes were full."""
+    """The number of subscribers that missed the publication because their mailboxes were full."""
 
 
 def mail_fields(sender: str, mail: Mail) -> Fields:
-    """A `Mail` of the protos, without the fields that are not set."""
+    """Builds the protobuf message `Mail`, omitting unset fields."""
     if isinstance(mail, Relay):
         fields: Fields = {
             "message": {"from": sender, "to": text("receiver", mail.receiver)},
@@ -157,7 +160,7 @@ def receiver_fields(receiver: str | Service) -> Fields:
 
 
 def is_plain(mail: Fields) -> bool:
-    """Whether the fields are also those of an `OutgoingMessage`, which nodes of earlier releases accept."""
+    """Whether the mail uses only the fields of `OutgoingMessage`, which nodes of earlier releases accept."""
     return mail.keys() <= {"message", "dedup_key"}
 
 

@@ -39,14 +39,14 @@ from .errors import Closed, ConditionFailed, NotFound, invalid, wrong_type
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-# The longest time that one request waits. A node responds sooner if the attempt has less time.
+# The maximum wait of one long poll. A node responds sooner if the attempt's deadline is shorter.
 POLL_MS = 5_000
 _MAX_PREFETCH = 1_000
 _REPLY_ADDRESS = re.compile("_reply/[0-9a-f]{32}")
 
 RecordKind = Literal["state", "node_states", "routes", "config"]
 
-# For each kind its table, and its fields in `RecordId` and in `Change`.
+# Maps each kind of record to its table, its field in `RecordId`, and its field in `Change`.
 _RECORDS = {
     "state": (_mesh.STATE, "state", "put_state"),
     "node_states": (_mesh.NODE_STATES, "node_state", "save_node_state"),
@@ -76,14 +76,14 @@ class DeadLetter:
 
 @dataclass(frozen=True)
 class Subscription:
-    """A mailbox's interest in subjects."""
+    """A subscription of a mailbox to a subject pattern."""
 
     mailbox: str
     subject: str
     lease: int | None
-    """The id of the lease with which it ends; None if it is durable."""
+    """The id of the lease that the subscription is attached to; None if it is durable."""
     max_pending: int | None
-    """The mailbox misses publications while it has this many messages; None: 100,000."""
+    """The mailbox misses publications while it has this many messages. None means 100,000."""
 
 
 @dataclass(frozen=True)
@@ -91,16 +91,16 @@ class MailboxSettings:
     """The settings of a mailbox. None means no limit, or the default time."""
 
     max_messages: int | None = None
-    """The mailbox is full with so many messages, dead letters included."""
+    """The number of messages at which the mailbox is full, dead letters included."""
     when_full: Literal["drop_oldest", "refuse"] = "drop_oldest"
     max_age: Seconds | None = None
-    """Messages are deleted so long after their arrival."""
+    """Messages are deleted this long after their arrival."""
     max_deliveries: int | None = None
-    """A message that was delivered so often, and not acknowledged, becomes a dead letter."""
+    """The number of unacknowledged deliveries after which a message becomes a dead letter."""
     claim_time: Seconds | None = None
     """How long a claim lasts unless the consumer says otherwise; 30 seconds by default."""
     dedup_window: Seconds | None = None
-    """How long a `dedup_key` holds; 2 minutes by default."""
+    """How long a `dedup_key` is remembered; 2 minutes by default."""
 
 
 @dataclass(frozen=True)
@@ -121,7 +121,7 @@ class MailboxStatus:
 
     mailbox: str
     depth: int
-    """All but the dead letters: the sum of `ready`, `claimed` and `delayed`."""
+    """The number of messages, excluding dead letters: the sum of `ready`, `claimed` and `delayed`."""
     ready: int
     claimed: int
     delayed: int
@@ -129,14 +129,14 @@ class MailboxStatus:
     oldest_age: float
     """Seconds since the oldest ready or claimed message arrived; 0 if there is none."""
     blocked: int = 0
-    """Those of the `delayed` messages that wait for an earlier one with their ordering key."""
+    """How many of the `delayed` messages are waiting for an earlier message with the same ordering key."""
     discarded: DiscardedMail = field(default_factory=DiscardedMail)
 
 
 class Writes:
-    """Changes of records that go with an acknowledgement. Each method returns this object, so calls can be chained.
+    """Record changes that commit with an acknowledgement. Each method returns this object, so calls can be chained.
 
-    A kind of record is named like the client's attribute that reads it, and takes the same values.
+    `kind` is the name of the client attribute that reads the record, such as `state`. Values have the same types as there.
     """
 
     def __init__(self) -> None:
@@ -144,7 +144,7 @@ class Writes:
         self._changes: list[Fields] = []
 
     def put(self, kind: RecordKind, key: str, value: object, *, lease: Lease[M] | int | None = None) -> Writes:
-        """Writes a value. With `lease` it is deleted when that ends."""
+        """Writes a value. With `lease` it is deleted when the lease ends."""
         table, _, change = _record_kind(kind)
         record = {"key": text("key", key), "value" if kind == "state" else "json": table.write("value", value)}
         self._changes.append({change: record, "lease": lease_id(lease)})
@@ -186,7 +186,7 @@ class Mailboxes(Handle[M]):
 
 
 class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
-    """The messages to one receiver. A loop over it claims one after the other, until the client is closed.
+    """The messages to one receiver. Iterating over it claims them one at a time, until the client is closed.
 
     A call that names a lost claim raises `NotFound` of the kind `claim`, and changes nothing.
     """
@@ -194,7 +194,7 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
     def __init__(
         self, link: Link[M], name: str, *, claim_time: Seconds | None, lease: Lease[M] | int | None, mesh: str = ""
     ) -> None:
-        """With `mesh`, the name of a receiver stands for the node of that mesh."""
+        """With `mesh`, receiver names are resolved within that mesh."""
         super().__init__(link)
         # In a request an empty name would stand for all mailboxes.
         if not text("name", name):
@@ -234,7 +234,9 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
         delay: Seconds = 0,
         ttl: Seconds | None = None,
     ) -> Sent:
-        """Sends a message from this mailbox's owner to another. `QuotaExceeded` if that is full and refuses senders.
+        """Sends a message from this mailbox's owner to another mailbox.
+
+        Raises `QuotaExceeded` if the receiving mailbox is full and refuses senders.
 
         The arguments are the fields of `Outgoing`.
         """
@@ -290,8 +292,8 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
     async def next(self, timeout: Seconds | None = None) -> Delivery[M] | None:
         """Claims the next message; None if none comes within `timeout`.
 
-        A wait that is interrupted or cancelled, here or in `receive`, releases what it has claimed in the background. Closing
-        the client waits for that.
+        If this call or `receive` is interrupted or cancelled, any messages that it claimed are released in the background.
+        Closing the client waits for the release.
         """
         deliveries = await self._receive(1, timeout_ms(timeout))
         return deliveries[0] if deliveries else None
@@ -314,23 +316,23 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
     ) -> Committed:
         """Deletes claimed messages, sends, relays or publishes others, and changes records, in one transaction.
 
-        Raises `ConditionFailed` if something that `writes` requires is not so; the claims then remain.
+        Raises `ConditionFailed` if a precondition of `writes` does not hold; the messages then stay claimed.
         """
         return await self._commit(deliveries, send, writes)
 
     @operation
     async def nack(self, deliveries: Iterable[Delivery[M]], *, delay: Seconds = 0, reason: str = "") -> int:
-        """Gives messages back, to be delivered again after `delay`. `reason` is shown with those that become dead letters."""
+        """Requeues messages for redelivery after `delay`. `reason` is recorded for messages that become dead letters."""
         return await self._nack(deliveries, delay, reason)
 
     @operation
     async def reject(self, deliveries: Iterable[Delivery[M]], reason: str) -> int:
-        """Makes claimed messages dead letters."""
+        """Turns claimed messages into dead letters."""
         return await self._reject(deliveries, reason)
 
     @operation
     async def extend(self, deliveries: Iterable[Delivery[M]], claim_time: Seconds | None = None) -> int:
-        """Lets claims last for `claim_time` from now; without it, as long as a new claim would."""
+        """Extends claims to `claim_time` from now. The default is the duration of a new claim."""
         return await self._extend(deliveries, claim_time)
 
     def dead_letters(self) -> Pages[M, DeadLetter]:
@@ -347,7 +349,7 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
     @operation
     async def redrive_all(self) -> int:
         """Puts all dead letters back, in as many transactions as that takes, and returns their number."""
-        # Consumers may reject them again at once, so this cannot go on until none is left.
+        # Consumers may reject them again at once, so stop at the initial count instead of looping until none is left.
         shown = await self._link.call("Mailbox/Show", {"mailbox": self.name, "read": {"linearizable": True}})
         total = 0
         while total < shown["status"]["dead_letters"] and (count := await self._redrive([])):
@@ -358,7 +360,7 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
     async def purge(self, *, dead_letters_only: bool = False) -> int:
         """Deletes all messages, claimed ones included, in as many transactions as that takes, and returns their number.
 
-        Those that arrive meanwhile stay.
+        Messages that arrive during the purge are kept.
         """
         if not isinstance(dead_letters_only, bool):
             raise wrong_type("dead_letters_only", "a bool", dead_letters_only)
@@ -377,7 +379,7 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
 
     @operation
     async def settings(self) -> MailboxSettings:
-        """The settings that apply: the mailbox's own, or else those of all mailboxes."""
+        """The settings that apply: the mailbox's own, or else the defaults for all mailboxes."""
         return _settings((await self._link.call("Mailbox/Show", {"mailbox": self.name}))["settings"])
 
     @operation
@@ -417,7 +419,7 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
         return Delivery(self._link, self, fields)
 
     def _within_trace(self, headers: Mapping[str, str]) -> Mailbox[M]:
-        """This mailbox, with calls that belong to the trace that the headers of a message name."""
+        """Returns a handle on this mailbox whose calls belong to the trace in a message's headers."""
         if "traceparent" not in headers:
             return self
         trace = {"traceparent": headers["traceparent"], "tracestate": headers.get("tracestate", "")}
@@ -472,12 +474,12 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
         return Committed(response["revision"], sent_of(receipts, response["revision"]))
 
     async def _commit_unless_plain(self, request: Fields) -> Fields | None:
-        """Calls Commit, or returns None if Send or Ack will do, which nodes of earlier releases know."""
+        """Calls Commit. Returns None if the caller should use Send or Ack instead, which nodes of earlier releases support."""
         request = {**request, "mesh": self._mesh}
         if not all(map(is_plain, request["mail"])):
             return await self._link.call("Mailbox/Commit", request)
         if self._mesh and request["mail"]:
-            # A cluster with a node that lacks the call cannot have two nodes with one name.
+            # Falling back is safe: while a cluster member lacks Commit, no two mesh nodes can have the same name.
             return await self._link.write_if_implemented("Mailbox/Commit", request)
         return None
 
@@ -531,29 +533,29 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
 
 
 class Delivery(Handle[M]):
-    """A message that you have claimed. Unless you settle it, it is delivered again when the claim runs out.
+    """A message that you have claimed. Unless you settle it, it is delivered again when the claim expires.
 
-    Once the claim is lost, each call raises `NotFound` of the kind `claim`, and changes nothing. The calls belong to the trace
-    in the message's headers, unless the program is in a span of its own.
+    Once the claim is lost, each call raises `NotFound` of the kind `claim`, and changes nothing. The calls belong to the trace in
+    the message's headers, unless the program has an active span.
     """
 
     def __init__(self, link: Link[M], mailbox: Mailbox[M], fields: Fields) -> None:
         super().__init__(link)
         self._has_envelope = fields["envelope"] is not None
         self.envelope = envelope_of(fields["envelope"])
-        """What the message carries besides its content. It is empty if the sender gave none."""
+        """The metadata of the message. It is empty if the sender gave none."""
         self._mailbox = mailbox._within_trace(self.envelope.headers)
         self._large: Fields | None = fields["message"]["large"]
         self._token: int = fields["token"]
-        # Saves a runner the attempt to acknowledge it.
+        # Set once the message is acknowledged, so that a runner does not try to acknowledge it again.
         self._is_settled = False
         self._position: int = fields["version"]["mod_revision"]
         self.message = message_of(fields)
-        """Its `content` is None if it has more than 1 MiB; `content()` returns any."""
+        """The message. Its `content` is None if it exceeds 1 MiB; `content()` returns content of any size."""
         self.delivery_count: int = fields["delivery_count"]
-        """How often the message was delivered, with this time: 1 at first."""
+        """How many times the message was delivered, including this delivery."""
         self.claim_time: float = fields["claim_ms"] / 1000
-        """For how many seconds the claim lasted when the message was received."""
+        """The duration of the claim in seconds, as of when the message was received."""
         self.arrived_at = datetime_from_ms(fields["version"]["updated_at_ms"])
 
     @property
@@ -606,7 +608,7 @@ class Delivery(Handle[M]):
     async def forward(self, receiver: str, content: bytes | str) -> Sent:
         """Deletes the message and sends another in the same transaction, so that the hop happens exactly once.
 
-        The new message gets this one's envelope. Its content can have up to 1 MiB, unless it is that of this message.
+        The new message gets this one's envelope. Its content is limited to 1 MiB, unless it is this message's unchanged content.
         """
         content = data("content", content)
         if self._has_large_content(content):
@@ -624,7 +626,7 @@ class Delivery(Handle[M]):
 
     @operation
     async def nack(self, *, delay: Seconds = 0, reason: str = "") -> int:
-        """Gives the message back, to be delivered again after `delay`. `reason` is shown if it becomes a dead letter."""
+        """Requeues the message for redelivery after `delay`. `reason` is recorded if it becomes a dead letter."""
         return await self._mailbox._nack([self], delay, reason)
 
     @operation
@@ -634,7 +636,7 @@ class Delivery(Handle[M]):
 
     @operation
     async def extend(self, claim_time: Seconds | None = None) -> int:
-        """Lets the claim last for `claim_time` from now; without it, as long as a new claim would."""
+        """Extends the claim to `claim_time` from now. The default is the duration of a new claim."""
         return await self._mailbox._extend([self], claim_time)
 
     def __repr__(self) -> str:

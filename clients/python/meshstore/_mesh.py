@@ -1,4 +1,4 @@
-"""What a mesh stores: state, node states, routes, configuration and messages."""
+"""Mesh storage: state, node states, routes, configuration and messages."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
 """Maps document models (dataclasses and pydantic models) and their instances to document members.
 
-Metadata of a dataclass's field: `name` is its name in the document, and `rest` marks the dict for all members without a field.
+Two keys of a dataclass field's metadata are used: `name` is the field's name in the document, and `rest` marks the dict that
+collects all members without a field.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ class _Shape(NamedTuple):
 def shape_of(model: type) -> _Shape:
     """How the fields of a dataclass map to the members of a document."""
     try:
-        # With local names given, a field called `date` or `list` does not hide the type.
+        # Passing `localns` keeps a field called `date` or `list` from shadowing the type of that name.
         hints = typing.get_type_hints(model, localns={model.__name__: model})
     except (NameError, TypeError) as error:
         raise invalid("collection", f"the annotations of {model.__name__} cannot be resolved: {error}") from None
@@ -61,7 +62,7 @@ def is_model(kind: object) -> bool:
 
 
 def dump(value: object) -> object:
-    """What is stored for an instance. It may contain further instances."""
+    """Converts a model instance to the value that is stored. The result may contain nested instances."""
     model: type = type(value)
     if _pydantic.is_model(model):
         return _pydantic.dump(value)

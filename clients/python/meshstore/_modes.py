@@ -2,10 +2,10 @@
 
 Each operation is written once, as a coroutine that waits only through its mode. `Asyncio` suspends it until the event loop
 delivers the outcome. `Blocking` blocks the thread, so the coroutine never suspends, and is run to completion without a loop. The
-mode is also a type parameter, by which a type checker knows whether a call must be awaited.
+mode is also a type parameter, which tells a type checker whether a call must be awaited.
 
-Frameworks and mocks ask a method whether it is a coroutine function before they call it. So the classes as they are written
-have blocking methods, and objects in asyncio belong to subclasses in which the methods are the coroutine functions themselves.
+Frameworks and mocks check whether a method is a coroutine function before they call it. The classes are therefore defined with
+blocking methods, and asyncio objects are instances of generated subclasses that expose the original coroutine functions.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ R_co = TypeVar("R_co", covariant=True)
 
 
 def block_on(pending: Pending[R]) -> R:
-    """Runs a native call, and blocks the thread meanwhile; under gevent only the greenlet."""
+    """Runs a native call, blocking the thread until it completes. Under gevent, only the greenlet blocks."""
     calls = hub_calls()
     return pending.wait() if calls is None else calls.wait(pending)
 
@@ -92,7 +92,7 @@ class Asyncio:
 
     @staticmethod
     async def acquire(pending: Pending[R], undo: Callable[[R], Pending[Any]]) -> R:
-        """Makes a call that opens something on the cluster. If the task is cancelled, `undo` ends that once it is open."""
+        """Runs a call that acquires a resource. If the task is cancelled, `undo` releases the resource once it is acquired."""
 
         def undo_when_done(done: asyncio.Future[R]) -> None:
             if done.exception() is None:
@@ -136,7 +136,7 @@ def _mailbox_of(loop: asyncio.AbstractEventLoop) -> Mailbox:
 
 def _relay(loop: asyncio.AbstractEventLoop, mailbox: Mailbox, descriptor: int) -> None:
     """Watches the mailbox for a loop without `add_reader`, such as the default one of Windows, until the loop is closed."""
-    # The descriptor stays readable until the loop has collected, so only one delivery is scheduled at a time.
+    # The descriptor stays readable until the loop has collected the outcomes, so only one delivery is scheduled at a time.
     idle = threading.Event()
     idle.set()
 
@@ -178,13 +178,13 @@ class ModeAware(Generic[M]):
             return super().__new__(asyncio_class(cls) if is_asyncio else cls)
 
     def __reduce__(self) -> tuple[object, ...]:
-        # pickle finds classes by their names, and an asyncio class has that of the class from which it was made.
+        # pickle looks classes up by name, and an asyncio class has the same name as the class that it was derived from.
         cls = type(self)
         is_asyncio = "_is_asyncio" in vars(cls)
         return _empty_instance, (cls.__bases__[0] if is_asyncio else cls, is_asyncio), vars(self)
 
     def _require(self, mode: type[Blocking | Asyncio], statement: str) -> None:
-        """Refuses `with` and `for` in asyncio, and their `async` forms without it."""
+        """Rejects `with` and `for` in asyncio mode, and `async with` and `async for` in blocking mode."""
         if not isinstance(self._mode, mode):
             if mode is Blocking:
                 raise TypeError(f"this client is one of meshstore.aio; write `async {statement}`")
@@ -210,13 +210,13 @@ if TYPE_CHECKING:
 
 
 def operation(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]]) -> Operation[P, R]:
-    """Makes a coroutine method block. `asyncio_class` puts the original back."""
+    """Wraps a coroutine method in a blocking method. `asyncio_class` restores the original."""
 
     @functools.wraps(method)
     def blocking(self: ModeAware[Any], /, *args: P.args, **kwargs: P.kwargs) -> object:
         return Blocking.run(method(self, *args, **kwargs))
 
-    # Tools follow `__wrapped__`, and would take this for a coroutine function.
+    # Tools follow `__wrapped__`, and would mistake the wrapper for a coroutine function.
     del blocking.__wrapped__
     vars(blocking).update(__signature__=inspect.signature(method), _coroutine_function=method)
     return cast("Operation[P, R]", blocking)
@@ -231,7 +231,7 @@ def asyncio_class(cls: type) -> type:
         name: member._coroutine_function for name, member in vars(cls).items() if hasattr(member, "_coroutine_function")
     }
     members.update(_is_asyncio=True, __module__=cls.__module__, __doc__=cls.__doc__)
-    # The mode is no longer a parameter, so `Generic` would count the others wrongly.
+    # The mode is no longer a type parameter, so `Generic` would expect the wrong number of arguments.
     members["__class_getitem__"] = classmethod(types.GenericAlias)
     bases = [asyncio_class(base) for base in cls.__bases__ if ModeAware in base.__mro__]
     return type(cls.__name__, (cls, *bases), members)

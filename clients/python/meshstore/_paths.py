@@ -1,4 +1,4 @@
-"""Shortest paths. Those of an engine are computed locally, in a copy of the graph that the native module keeps current."""
+"""Shortest paths. An engine computes its paths locally, from a copy of the graph that the native module keeps current."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Path:
     next_hops: tuple[str, ...]
     """All neighbours that lie on a shortest path, ordered by name."""
     nodes: tuple[str, ...]
-    """The names along one shortest path, with both of its ends."""
+    """The node names along one shortest path, including both ends."""
 
 
 @dataclass(frozen=True)
@@ -48,7 +48,7 @@ def path_of(fields: Fields) -> Path:
 
 
 class Paths(Handle[M]):
-    """The shortest paths from an engine's node, which follow every change until the engine leaves.
+    """The shortest paths from an engine's node, kept up to date until the engine leaves.
 
     Only `changed` blocks. While the cluster is unreachable, results reflect the last known revision.
     """
@@ -104,7 +104,7 @@ class Paths(Handle[M]):
 
 
 class SharedGraph:
-    """The copy of the graph that all paths of one engine share. It is requested when it is first needed."""
+    """The copy of the graph that all `Paths` objects of one engine share. It is requested when it is first needed."""
 
     def __init__(self, node: str, follow: Callable[[], _native.GraphFollower]) -> None:
         self._node = node

@@ -1,4 +1,4 @@
-"""State that a process must not share with the children that it forks, nor with those that get it in a pickle."""
+"""Per-process state, which is passed neither to forked children nor through pickles."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ class ProcessLocal(Generic[T]):
     """A value that each process creates for itself when it first needs it.
 
     It is keyed by the process id, because servers that fork in C do not run the hooks of `os.register_at_fork`. It takes no lock,
-    which a child could inherit in its locked state; so threads may race to create the value, and all get the winner's.
+    which a child could inherit in its locked state; threads may therefore race to create the value, and all get the one that was
+    stored first.
     """
 
     def __init__(self, create: Callable[[], T]) -> None:

@@ -1,4 +1,4 @@
-"""Turns the instances of pydantic 2 models into JSON values. The package works without pydantic, and never loads it first."""
+"""Turns the instances of pydantic 2 models into JSON values. The package works without pydantic, and never imports it itself."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def is_model(kind: object) -> bool:
 
 
 def member_name(model: Any, attribute: str) -> str | None:
-    """The stored name of a field: one that the model reads, not the one that it shows in an API. None if it reads only paths."""
+    """The stored name of a field: its validation name, not its serialization alias. None if it has only alias paths."""
     alias = model.model_fields[attribute].validation_alias
     config = model.model_config
     if alias is None or config.get("validate_by_alias") is False:
@@ -34,7 +34,7 @@ def member_name(model: Any, attribute: str) -> str | None:
 
 
 def dump(instance: Any) -> object:
-    """What the model writes as JSON, but with times, UUIDs and decimals left as they are, so that they keep their types."""
+    """Dumps a model in JSON mode, but leaves times, UUIDs and decimals unconverted, so that they keep their types."""
     path = type(instance).__name__
     try:
         dumped = instance.model_dump(mode="json", by_alias=True, round_trip=True)
@@ -44,7 +44,7 @@ def dump(instance: Any) -> object:
 
 
 def _restore(original: Any, dumped: object, path: str) -> object:
-    """Walks through a value and its dump side by side. What a serializer of the model has changed stays changed."""
+    """Walks a value and its dump in parallel to restore the original types. The output of custom serializers is kept."""
     if is_model(type(original)) and original.__pydantic_root_model__:
         return _restore(original.root, dumped, path)
     if isinstance(original, Enum):
@@ -69,7 +69,7 @@ def _restore_object(original: Any, dumped: dict[str, object], path: str) -> dict
     if dataclasses.is_dataclass(original):
         members = {field.name: getattr(original, field.name) for field in dataclasses.fields(original)}
     elif isinstance(original, Mapping):
-        # The dump has the keys in their order, but as strings.
+        # The dump has the keys in the same order, but converted to strings.
         members = {**dict(zip(dumped, original.values())), **original}
     return {name: _restore(members.get(name), value, f"{path}.{name}") for name, value in dumped.items()}
 

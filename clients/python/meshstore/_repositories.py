@@ -1,7 +1,7 @@
 """The repositories of the contract registry.
 
 Items other than contracts are dicts; docs/guides/registry.md lists their members and filters. Reading an item that does not exist
-returns None, and changing it raises `NotFound`. A list returns the requested part and the total number.
+returns None, and changing it raises `NotFound`. List methods return the requested page and the total count.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class Repository(Handle[M]):
         offset = non_negative("offset", offset)
         found: list[Item] = []
         while True:
-            # At least one item is asked for, since 0 means the default.
+            # Request at least one item, since 0 means the default page size.
             size = max(min(limit - len(found), _PAGE_SIZE), 1)
             items, total = await self._query("ListRegistryItems", **request, limit=size, offset=offset + len(found))
             found += items
@@ -154,7 +154,7 @@ class Contracts(Repository[M]):
 
     @operation
     async def get_version(self, contract_id: str, version: str) -> Item | None:
-        """A version, with the contract of that time in `document`."""
+        """A version, with the contract as of that version in `document`."""
         return await self._get(f"{contract_id}@{version}", "versions")
 
     @operation
@@ -213,7 +213,7 @@ class SchemaCatalog(Repository[M]):
 
 
 class ListableRepository(Repository[M]):
-    """A repository whose items are listed by their members."""
+    """A repository whose items can be listed, filtered by their members."""
 
     @operation
     async def list(self, /, limit: int = 50, offset: int = 0, **filter: Any) -> Items:
@@ -307,7 +307,7 @@ class Approvals(ListableRepository[M]):
 
     @operation
     async def create_request(self, contract_id: str, approvers: Iterable[str], notes: str = "") -> Item:
-        """Asks for approval. The contract becomes active when all approvers have approved."""
+        """Requests approval. The contract becomes active when all approvers have approved."""
         return await self._create(
             {"contract_id": contract_id, "approvers": as_list("approvers", approvers), "notes": notes}
         )
@@ -324,7 +324,7 @@ class Approvals(ListableRepository[M]):
 
     @operation
     async def reject(self, id: str, reason: str) -> Item:
-        """Rejects a request as one of its approvers, which decides it."""
+        """Rejects a request as one of its approvers, which settles the request."""
         return await self._act(id, {"reject": {"reason": reason}})
 
 

@@ -1,4 +1,4 @@
-"""What reads return: a value with its version, and an iterator that does the cursor pagination of lists."""
+"""Read results: a value with its version, and an iterator that pages through a list by cursor."""
 
 from __future__ import annotations
 
@@ -66,9 +66,9 @@ class Pages(Stream[M, T]):
     ) -> None:
         """`items` is the field of the response that holds the items, and `read` converts one item.
 
-        `flat`: limit and cursor are fields of the request, not of its `page`. `optional`: a list that does not exist is
-        empty. `sized`: the request has a limit. `first`: fields that only the request for the first page has. `on_page` gets
-        each response before its items are read.
+        With `flat`, the limit and the cursor are fields of the request, not of its `page`. With `optional`, a list that does not
+        exist is empty. `sized` says whether the request has a limit field. `first` holds fields that are sent only for the first
+        page. `on_page` is called with each response before its items are read.
         """
         self._mode = link.mode
         self._call = link.call_if_found if optional else link.call

@@ -36,7 +36,7 @@ _log = logging.getLogger("meshstore")
 _MAX_COUNT = 2**32 - 1
 
 StopReason = Literal["stopped", "replaced", "evicted"]
-"""Why a run has ended: the program has stopped it, another process has joined as the node, or the node was removed or renamed."""
+"""Why a run has ended: the program stopped it, another process joined as the node, or the node was removed or renamed."""
 
 
 @dataclass(frozen=True)
@@ -44,7 +44,7 @@ class RunStatus:
     """The state of a runner."""
 
     state: Literal["starting", "connected", "degraded", "stopped", "replaced", "evicted"]
-    """A runner that is degraded keeps retrying something that fails."""
+    """A degraded runner keeps retrying an operation that is failing."""
     since: datetime | None = None
     """When it became degraded."""
     reason: str = ""
@@ -61,7 +61,7 @@ class Undeliverable:
     reason: str
     """`expired`, `no-such-node` or `hop-limit`."""
     node: str
-    """The address of the last node that had the message. Unless it has expired, it is a dead letter there."""
+    """The address of the last node that had the message. Unless it expired, the message is a dead letter there."""
 
 
 class RunOptions(TypedDict, total=False):
@@ -74,13 +74,13 @@ class RunOptions(TypedDict, total=False):
     retry_delay: Seconds
     """The delay before the first retry. It doubles with each further one, up to a minute. Default: 1 second."""
     handler_timeout: Seconds
-    """A handler that takes longer has failed. Until then its claim is extended. Default: 10 minutes."""
+    """The time limit of a handler, after which it counts as failed. Its claim is extended until then. Default: 10 minutes."""
     shutdown_timeout: Seconds
-    """For how long a run that ends waits for its handlers. It then returns their messages. Default: 10 seconds."""
+    """How long a stopping runner waits for its handlers before it releases their messages. Default: 10 seconds."""
     on_status: Callable[[RunStatus], object]
-    """Is called with each change of the status."""
+    """Called on each status change."""
     on_undeliverable: Callable[[Undeliverable], object]
-    """Is called instead of the handler with each notice about routed mail. Default: log a warning."""
+    """Called instead of the handler for each notice about undeliverable routed mail. Default: log a warning."""
 
 
 def run_settings(options: Mapping[str, Any], known: type = RunOptions) -> Fields:
@@ -107,7 +107,7 @@ def run_settings(options: Mapping[str, Any], known: type = RunOptions) -> Fields
 
 
 class Runner(Handle[M]):
-    """What the runners of mailboxes and engines have in common."""
+    """The base class of mailbox and engine runners."""
 
     def __init__(self, link: Link[M], options: RunOptions) -> None:
         super().__init__(link)
@@ -117,8 +117,8 @@ class Runner(Handle[M]):
     async def run(self, handler: Callable[[Delivery[M]], object]) -> StopReason:
         """Hands each message to `handler`, through any outage of the store. Returns only when the run ends, and says why.
 
-        A handler that returns has acknowledged its message. If it raises, the message is retried, and finally becomes a dead
-        letter. It runs in a thread; with `meshstore.aio` it runs in a task, and is awaited if it is async.
+        If the handler returns, its message is acknowledged. If it raises, the message is retried, and finally becomes a dead
+        letter. The handler runs in a thread; with `meshstore.aio` it runs in a task, and is awaited if it is async.
 
         Ctrl-C or cancellation stops the run, and is raised once the handlers have ended. Other errors come only at the start,
         or when the lease or the fence of a plain mailbox has ended.
@@ -136,7 +136,7 @@ class Runner(Handle[M]):
 
     @operation
     async def ready(self, timeout: Seconds | None = None) -> None:
-        """Waits until the runner is connected, and the store has all that was declared. Raises what has ended the run."""
+        """Waits until the runner is connected, and all declarations are stored. Raises the error that ended the run, if any."""
         if not await self._mode.wait(self._native_runner.ready(timeout_ms(timeout))):
             status = self.status
             raise DeadlineExceeded(f"the runner was not ready in time: it is {status.state}. {status.reason}".strip())
@@ -149,7 +149,7 @@ class Runner(Handle[M]):
         raise NotImplementedError
 
     def _end(self) -> None:
-        """Is called when the run has ended."""
+        """Called when the run has ended."""
 
     async def _run(self, handler: Callable[[Delivery[M]], object]) -> StopReason:
         if not callable(handler):
@@ -161,7 +161,7 @@ class Runner(Handle[M]):
         self._native_runner.start()
         self._link.resources.runners.add(self._native_runner)
         if is_asyncio:
-            # A task of its own outlasts repeated cancellations, which anyio makes.
+            # A separate task survives repeated cancellation, such as anyio's.
             dispatching = _spawn(self._dispatch(_Tasks(self._delivery, handler)))
             try:
                 return await asyncio.shield(dispatching)
@@ -291,7 +291,7 @@ class _Tasks:
 
 
 class _Attempt:
-    """Finishes a job with the outcome of a `with` block. No exception of a handler gets any further."""
+    """Finishes a job with the outcome of a `with` block. Exceptions from the handler are not propagated."""
 
     def __init__(self, job: _native.Job) -> None:
         self._job = job

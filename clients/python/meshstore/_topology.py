@@ -61,7 +61,7 @@ class RegionFields(TypedDict, total=False):
 
 
 class Topology(Handle[M]):
-    """The definition of meshes. Changes return the id of what they create, or else their revision."""
+    """Manages the topology of meshes. A write returns the id of the item that it creates, or else its revision."""
 
     def __init__(self, link: Link[M], note: Fields | None = None) -> None:
         super().__init__(link)
@@ -135,7 +135,7 @@ class Topology(Handle[M]):
 
     @write_operation
     async def delete_region(self, region_id: str) -> int:
-        """Deletes a region. Its nodes stay."""
+        """Deletes a region. Its nodes are kept."""
         return await self._write("DeleteRegion", region_id=region_id)
 
     @write_operation
@@ -160,7 +160,7 @@ class Topology(Handle[M]):
     async def confirm(self, revision: int, *, despite_failures: bool = False) -> int:
         """Confirms the change with this revision, so that it is not rolled back.
 
-        Raises `Refused` if a node has reported that it could not apply it, unless `despite_failures` is set.
+        Raises `Refused` if a node has reported that it could not apply the change, unless `despite_failures` is set.
         """
         revision = non_negative("revision", revision)
         return await self._write("Confirm", revision=revision, despite_failures=despite_failures)
@@ -232,7 +232,7 @@ class Topology(Handle[M]):
 
     @operation
     async def presence(self, node: str) -> Fields:
-        """The `presence` of the node with this address, which is None unless an engine runs it, and its reports about `links`."""
+        """The `presence` of the node with this address (None unless an engine runs it), and its reported `links`."""
         return await self._link.call("Presence/Show", {"node": text("node", node)})
 
     @operation
@@ -246,7 +246,7 @@ class Topology(Handle[M]):
         without_routes: Iterable[tuple[str, str]] = (),
         assume_up: bool = False,
     ) -> FoundPaths:
-        """Asks the store for the shortest paths from a node `to` others, or to all others. Nodes are given by their names.
+        """Queries the store for the shortest paths from a node `to` others, or to all others. Nodes are given by their names.
 
         Paths are computed as if `without_nodes` and `without_routes` had failed. `assume_up` ignores presence and link reports.
         """

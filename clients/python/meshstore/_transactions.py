@@ -24,7 +24,7 @@ Isolation = Literal["serializable", "read_committed"]
 
 @dataclass
 class Outcome(Generic[T]):
-    """What the body of a transaction has returned, and the revision of its commit."""
+    """The return value of a transaction's body, and the revision of its commit."""
 
     result: T
     revision: int
@@ -61,7 +61,7 @@ class Attempt(Generic[M]):
             await self.roll_back()
             raise
         try:
-            # The node also counts unmet conditions as refusals. The block has handled those.
+            # The node counts unmet conditions as refusals too, but the caller has already handled them.
             request = {"transaction": self._id, "despite_refusals": True}
             return await self._link.write("Storage/Commit", request)
         except asyncio.CancelledError:

@@ -121,7 +121,7 @@ def _read_instance(model: type, members: dict[str, Any], path: str) -> object:
 
 
 def _read_id(hint: Any, id: object) -> object:
-    """A node stores a numeric id as its digits."""
+    """Converts an id back to an int if the field is one: a node stores a numeric id as a string of digits."""
     if _options(hint) == [int] and isinstance(id, str) and _INTEGER.fullmatch(id):
         return int(id)
     return id
@@ -179,7 +179,7 @@ def _as_written(value: object) -> object:
 
 
 def _validate(model: Any, value: object, path: str) -> object:
-    """Makes an instance of a pydantic model. Never strictly, since JSON has neither enums nor tuples nor sets."""
+    """Builds an instance of a pydantic model. Validation is never strict, since JSON has no enums, tuples or sets."""
     prepared = _prepare([model], value, _choose_for_pydantic)
     if isinstance(prepared, dict) and model.model_config.get("extra") == "forbid":
         for added_by_store in {"_id", "_related"} - _member_hints(model).keys():
@@ -192,7 +192,7 @@ def _validate(model: Any, value: object, path: str) -> object:
 
 
 def _prepare(hints: list[Any], value: object, choose: Callable[[list[Any], object], object]) -> object:
-    """Walks through a value and its hints. `choose` gets each scalar with the types that it may have, and picks its form."""
+    """Walks a value and its type hints. `choose` gets each scalar with its candidate types, and picks its representation."""
     options = [option for hint in hints for option in _options(hint)]
     if isinstance(value, list):
         item_hints = [argument for option in options for argument in typing.get_args(option)]
@@ -212,7 +212,7 @@ def _choose_text(options: list[Any], value: object) -> object:
 
 
 def _choose_for_pydantic(options: list[Any], value: object) -> object:
-    """Picks the form of a value from which pydantic can make one of the types without a loss."""
+    """Picks the representation of a value that pydantic can convert losslessly to one of the types."""
     resolved = resolve(value)
     if not options or any(kind in options for kind in (Any, object, type(resolved))):
         return resolved
@@ -229,7 +229,7 @@ def _choose_for_pydantic(options: list[Any], value: object) -> object:
 
 
 def _options(hint: Any) -> list[Any]:
-    """The types that a hint allows, without the wrappers around them."""
+    """The types that a hint allows, with unions, annotations, root models and aliases unwrapped."""
     origin = typing.get_origin(hint)
     if origin in _UNIONS:
         return [option for part in typing.get_args(hint) if part is not type(None) for option in _options(part)]
@@ -237,14 +237,14 @@ def _options(hint: Any) -> list[Any]:
         return _options(typing.get_args(hint)[0])
     if _pydantic.is_model(hint) and hint.__pydantic_root_model__:
         return _options(hint.model_fields["root"].annotation)
-    # What a `NewType` or a `type` statement stands for.
+    # The underlying type of a `NewType` or a `type` statement.
     aliased = getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None)
     return [hint] if aliased is None else _options(aliased)
 
 
 @functools.cache
 def _member_hints(kind: Any) -> dict[str, Any]:
-    """The hints of a model, or of a dataclass or TypedDict in one, by the stored names."""
+    """The type hints of a model, or of a dataclass or TypedDict nested in one, keyed by stored name."""
     if _pydantic.is_model(kind):
         kind.model_rebuild(raise_errors=False)  # Resolves the names of classes that were defined after it.
         return {

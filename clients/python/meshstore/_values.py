@@ -129,7 +129,7 @@ class Namespace(Handle[M]):
     def find(
         self, filter: Mapping[str, Any], *, sort: Sort | None = None, limit: int | None = None
     ) -> Pages[M, Entry[Any]]:
-        """The entries whose values match a filter as of documents. `{}` matches all; `$key` is the key."""
+        """The entries whose values match a filter, in the syntax of document filters. `{}` matches all; `$key` is the key."""
         request = {"namespace": self.name, "filter": _filter(filter), "sort": sort_fields(sort)}
         return Pages(
             self._link, "Storage/Query", request, items="entries", read=_entry, limit=limit, flat=True, optional=True

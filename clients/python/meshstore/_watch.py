@@ -63,7 +63,7 @@ class Watch(Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
         self._stream: _native.Watch | None = None
         self._closed = False
         self._changes: deque[Callable[[], Change[T]]] = deque()
-        # The revisions to resume after: while `_changes` still holds some, and once they have all been returned.
+        # The revision to resume after: `_revision` while `_changes` is not empty, and `_next_revision` once it is drained.
         self._revision = self._next_revision = after
         if isinstance(self._mode, Blocking):
             Blocking.run(self._start())

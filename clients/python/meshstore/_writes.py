@@ -1,4 +1,4 @@
-"""Keeps a transaction in which a write has failed from committing the rest.
+"""Prevents a transaction from committing after one of its writes has failed.
 
 The client has to remember such writes. The node never sees a value that could not be encoded, and does not know whether the
 caller gave up on a call.
@@ -53,7 +53,7 @@ class WriteTracker:
 
     @contextmanager
     def indivisible(self) -> Iterator[None]:
-        """Tracks a write of several calls. If it fails, the first of them cannot be undone, so nothing may be committed."""
+        """Tracks a multi-call write. If it fails, its earlier calls cannot be undone, so nothing may be committed."""
         write = object()
         self._indivisible_in_flight.add(write)
         try:

@@ -232,7 +232,7 @@ class Connecting:
         return self._client
 
     def __reduce__(self) -> tuple[object, ...]:
-        # Without the settings, which hold the secrets.
+        # Omit the settings, which hold the secrets.
         return Connecting, (self._target, self._service, self._dates, self._lazy)
 
     async def __aexit__(self, *_: object) -> None:

@@ -144,7 +144,7 @@ class _StoreDataResponse(NamedTuple):
 
 
 class _Stub:
-    """Inserts go through `_stub.StoreData`, because the unit tests of existing services replace that."""
+    """Inserts go through `_stub.StoreData`, because the unit tests of existing services mock it."""
 
     def __init__(self, store: aio.Store) -> None:
         self._store = store

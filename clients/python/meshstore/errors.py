@@ -47,7 +47,7 @@ class DuplicateKey(AlreadyExists):
     fields: Sequence[str] = ()
     """The fields that must be unique together; `["_id"]` for an id."""
     values: Sequence[Any] = ()
-    """The value of each, as plain JSON; empty if they are very long."""
+    """The value of each field, as plain JSON; empty if they are very long."""
 
 
 class Refused(Error):

@@ -25,10 +25,10 @@ Nodes = Union[int, str, Iterable[int]]
 
 _Self = TypeVar("_Self", bound="Cluster")
 
-# A single node has nobody to wait for, so it may elect itself at once.
+# A single node has no peers to wait for, so it may elect itself at once.
 _SINGLE_NODE_CONFIG = "[raft]\nheartbeat_ms = 10\nelection_min_ms = 25\nelection_max_ms = 30\n"
 
-# The ports of `meshstore dev`. The kernel gives none of them to an outgoing connection.
+# The ports of `meshstore dev`. They are below the kernel's range of ephemeral ports.
 _PORTS = range(10_100, 20_000)
 
 
@@ -101,7 +101,7 @@ class Cluster:
             self.heal()
             return
         self._command = command()
-        # In a session of its own, so that Ctrl-C reaches only the tests, which then stop it.
+        # Start it in a new session, so that Ctrl-C reaches only the tests, which then stop the cluster.
         supervisor = self._supervisor = subprocess.Popen(
             [self._command, "dev", "--json", "--until-stdin", *self._options],
             stdin=subprocess.PIPE,
@@ -240,7 +240,7 @@ class LocalCluster(Cluster):
     def __init__(
         self, directory: str | os.PathLike[str], *, size: int = 1, engine: str = "memory", config: str = ""
     ) -> None:
-        """`engine` holds the index: `memory` or `sled`. `config` is added to `cluster.toml`, such as `[limits]`."""
+        """`engine` is the index backend: `memory` or `sled`. `config` is added to `cluster.toml`, such as `[limits]`."""
         if size < 1:
             raise meshstore.errors.invalid("size", "must be 1 or more")
         super().__init__(size)
@@ -273,7 +273,7 @@ class LocalCluster(Cluster):
     def _claim_address(self) -> str:
         """A free address that no other cluster chooses while this object lives, even while its nodes are down.
 
-        As in `meshstore dev`, the claim is a UDP socket with the number of the TCP port.
+        As in `meshstore dev`, the TCP port is reserved by binding a UDP socket to the same port number.
         """
         start = secrets.randbelow(len(_PORTS))
         for port in (*_PORTS[start:], *_PORTS[:start]):

@@ -128,7 +128,7 @@ impl Connection {
         })
     }
 
-    /// Claims the messages that a `ReceiveRequest` asks for.
+    /// Claims messages as specified by a `ReceiveRequest`.
     #[pyo3(signature = (request, traceparent = None, tracestate = None))]
     fn receive(
         &self,
@@ -230,7 +230,7 @@ impl Connection {
         })
     }
 
-    /// Makes a node of a mesh present, and keeps it so.
+    /// Joins a mesh as a node, and keeps the presence alive.
     fn join(
         &self,
         mesh: &Bound<'_, PyAny>,

@@ -84,7 +84,7 @@ pub(crate) fn wrong_type(field: &str, expected: &str, actual: &Bound<'_, PyAny>)
     new_exception("UnsupportedType", &text, |exception| exception.setattr("field", field))
 }
 
-/// The exception for the use of something that was inherited through `fork`.
+/// The exception for using an object that was inherited through `fork`.
 pub(crate) fn used_after_fork() -> PyErr {
     let text = "this transaction, lock, lease, engine, runner or watch belongs to the parent of this forked process; \
                 open another with the client";

@@ -28,13 +28,13 @@ use crate::{
 #[pyclass(frozen, weakref, module = "meshstore._native")]
 pub(crate) struct GraphFollower {
     state: ProcessLocal<watch::Sender<State>>,
-    /// The state that Python last saw. It remains after the close, and in a forked child.
+    /// The state that Python last saw. It stays available after `close`, and in a forked child.
     latest: Mutex<Graph>,
 }
 
 #[derive(Clone, Default)]
 struct State {
-    /// `None` until the whole graph has arrived, and after the close.
+    /// `None` until the whole graph has arrived, and after `close`.
     paths: Option<Paths>,
     error: Option<Error>,
     is_closed: bool,
@@ -115,7 +115,7 @@ async fn follow<F: Future<Output = Result<Paths>>>(open: impl Fn() -> F, state: 
     let mut paths = loop {
         let opening = open();
         match opening.await {
-            // Each caller decides how long it waits.
+            // Retry indefinitely: each caller applies its own timeout.
             Err(Error::DeadlineExceeded { .. }) => {}
             opened => break opened?,
         }
@@ -190,7 +190,7 @@ impl Graph {
         let Snapshot { source, graph, by_cost, by_latency } = self.0.as_ref();
         let metric = if metric == "latency" { Metric::Latency } else { Metric::Cost };
         let cached = if metric == Metric::Latency { by_latency } else { by_cost };
-        // The only error is that the source has left the mesh. Then no path leads anywhere.
+        // The only error is that the source has left the mesh. All nodes are then unreachable.
         let tree = cached
             .get_or_init(|| graph.paths(source, &PathOptions { metric, ..PathOptions::default() }).unwrap_or_default());
         tree.path(to).map(|Path { cost, next_hops, nodes, .. }| PathFields { cost, next_hops, nodes })

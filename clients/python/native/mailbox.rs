@@ -20,14 +20,14 @@ use crate::{
     socket_pair::{self, Descriptor, Socket},
 };
 
-/// A future of the loop, with its value or else its exception.
+/// A future of the event loop, with either its value or its exception.
 type Delivery = (Py<PyAny>, Option<Py<PyAny>>, Option<Py<PyAny>>);
 
 /// The calls that one event loop waits for.
 #[pyclass(module = "meshstore._native")]
 pub(crate) struct Mailbox {
     queue: ProcessLocal<Arc<CompletionQueue>>,
-    /// By ticket: the future that waits, and the task that works for it.
+    /// The waiting future and the task that computes its outcome, keyed by ticket.
     waiting: HashMap<u64, (Py<PyAny>, AbortHandle)>,
     last_ticket: u64,
     /// The tasks whose outcomes have not been taken yet, cancelled ones included.
@@ -36,7 +36,7 @@ pub(crate) struct Mailbox {
 
 /// The outcomes that the event loop has yet to collect, and the socket pair that wakes it.
 struct CompletionQueue {
-    /// By ticket; `None` if the task panicked or was aborted.
+    /// Each ticket with its outcome, which is `None` if the task panicked or was aborted.
     outcomes: Mutex<Vec<(u64, Option<Outcome>)>>,
     wakeup_writer: Socket,
     wakeup_reader: Socket,
@@ -82,7 +82,7 @@ impl Mailbox {
         Ok(socket_pair::descriptor(&self.queue.get()?.wakeup_reader))
     }
 
-    /// Begins work for a future, and returns the ticket with which it can be cancelled.
+    /// Spawns a task that completes `future`, and returns a ticket for cancelling it.
     fn start(&mut self, pending: &Pending, future: Py<PyAny>) -> PyResult<u64> {
         self.last_ticket += 1;
         let completion = CompletionGuard { queue: self.queue.get()?.clone(), ticket: self.last_ticket, outcome: None };
@@ -98,7 +98,7 @@ impl Mailbox {
         Ok(self.last_ticket)
     }
 
-    /// Stops the work of a ticket, unless it is done.
+    /// Aborts the task of a ticket, unless it is done.
     fn cancel(&mut self, ticket: u64) {
         if let Some((_, task)) = self.waiting.remove(&ticket)
             && self.queue.get().is_ok()
@@ -107,14 +107,15 @@ impl Mailbox {
         }
     }
 
-    /// Whether no outcome is left to collect. That of a cancelled call counts: it may be a lock, which must be dropped.
+    /// Whether no outcome is left to collect. The outcome of a cancelled call counts too: it may be a lock, which must
+    /// be dropped.
     fn is_idle(&self) -> bool {
         self.uncollected == 0
     }
 
     /// Takes the outcomes that have arrived.
     fn collect(this: &Bound<'_, Self>) -> PyResult<Vec<Delivery>> {
-        // The borrow ends before values are made: that may run the garbage collector, and with it `cancel`.
+        // End the borrow before creating Python values: that may run the garbage collector, which may call `cancel`.
         let completed = this.borrow_mut().take_completed()?;
         let py = this.py();
         let deliver = |(future, outcome): (Py<PyAny>, Option<Outcome>)| {

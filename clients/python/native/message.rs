@@ -1,7 +1,7 @@
-//! Converts between protobuf messages and dictionaries, by the descriptors of the protos. So a new call needs no code here.
+//! Converts between protobuf messages and dictionaries, using the proto descriptors, so a new RPC needs no code here.
 //!
-//! Keys are the names of the protos, and enum values their names. `None` is an absent field. Nothing is coerced: a value of
-//! another type is refused with the name of its field.
+//! Keys are proto field names, and enum values are given by name. `None` is an absent field. Nothing is coerced: a
+//! value of another type is refused with the name of its field.
 
 use std::{collections::HashMap, sync::LazyLock};
 
@@ -22,10 +22,10 @@ use pyo3::{
 
 use crate::errors::{self, wrong_type};
 
-/// How deep a request may be nested. It ends the conversion of a dictionary that contains itself.
+/// The maximum nesting depth of a request. It stops the conversion of a dictionary that contains itself.
 const MAX_DEPTH: usize = 64;
 
-/// The calls by their short names, such as `Storage/Get`, with their paths.
+/// Maps the short name of each RPC, such as `Storage/Get`, to its path and descriptor.
 static METHODS: LazyLock<HashMap<String, (String, MethodDescriptor)>> = LazyLock::new(|| {
     let mut methods = HashMap::new();
     for service in descriptors().services() {
@@ -65,7 +65,7 @@ fn message_from_python(
     let depth =
         depth.checked_sub(1).ok_or_else(|| errors::to_exception(Error::invalid(name, "", "is nested too deeply")))?;
     let mut message = DynamicMessage::new(descriptor.clone());
-    // A copy, because another thread may change the dictionary meanwhile.
+    // Iterate over a copy, because another thread may change the dictionary meanwhile.
     for (key, input) in fields.copy()? {
         let key = text(name, &key)?;
         let unknown =

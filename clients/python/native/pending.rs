@@ -42,7 +42,7 @@ impl Pending {
 
 #[pymethods]
 impl Pending {
-    /// Does the work on this thread, without the GIL. An exception of a signal handler cancels it.
+    /// Does the work on this thread, without the GIL. An exception raised by a signal handler cancels it.
     fn wait(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let mut local = self.take()?;
         let runtime = local.runtime.tokio;

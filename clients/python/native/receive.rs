@@ -1,7 +1,7 @@
 //! Receiving messages with the Rust client, which prefetches them, and releases what a cancelled call has claimed.
 //!
-//! Python can also stop waiting after a call has completed. So its outcome is [`Received`], which releases the messages unless
-//! they are taken.
+//! Python may also stop waiting after a call has completed. The outcome is therefore a [`Received`], which releases the
+//! messages on drop unless they were taken.
 
 use std::{
     sync::{Arc, Mutex},
@@ -52,7 +52,7 @@ impl Received {
 
 #[pymethods]
 impl Received {
-    /// The messages, each as a `Delivery` of the protos.
+    /// The messages, each as a protobuf `Delivery`.
     fn take(&self) -> PyResult<Vec<Decoded>> {
         let deliveries = std::mem::take(&mut *locked(&self.0.get()?.deliveries));
         deliveries.iter().map(to_python).collect::<Result<_>>().map_err(errors::to_exception)
@@ -89,7 +89,7 @@ impl Consumer {
         self.consumer.get()?.try_next().as_ref().map(to_python).transpose().map_err(errors::to_exception)
     }
 
-    /// Waits for the next message. There is none if the time is over, or the consumer is closed.
+    /// Waits for the next message. The outcome is empty on timeout, or if the consumer is closed.
     fn next(&self, wait_ms: u64) -> PyResult<Pending> {
         let runtime = self.consumer.runtime;
         let consumer = Arc::clone(self.consumer.get()?);
@@ -115,7 +115,7 @@ impl Consumer {
     }
 }
 
-/// A delivery as the message `Delivery` of the protos.
+/// Converts a delivery to the protobuf message `Delivery`.
 pub(crate) fn to_python(delivery: &Delivery) -> Result<Decoded> {
     let claimed = ClaimedMessage {
         stored: delivery.stored().clone(),

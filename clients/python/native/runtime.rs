@@ -1,7 +1,8 @@
 //! Fork safety: the tokio runtime of this process, and the values that belong to it.
 //!
-//! A child of `fork` inherits memory, but no threads. So it starts a runtime of its own, refuses to use what it has inherited,
-//! and never drops it: that could wait for a mutex that a vanished thread holds, or release a lock of the parent.
+//! A child of `fork` inherits memory, but no threads. So it starts a runtime of its own, refuses to use what it has
+//! inherited, and never drops inherited values: dropping them could wait for a mutex that a vanished thread holds, or
+//! release a lock of the parent.
 
 use std::{
     process,
@@ -30,7 +31,7 @@ impl ProcessRuntime {
         if let Some(runtime) = current.filter(|runtime| runtime.pid == process::id()) {
             return Ok(runtime);
         }
-        // One thread keeps up with an interpreter, and more would only wake each other.
+        // One worker thread is enough for a Python interpreter, and more would only wake each other.
         let tokio = Builder::new_multi_thread().worker_threads(1).thread_name("meshstore").enable_all().build()?;
         Ok(*current.insert(Self { pid: process::id(), tokio: Box::leak(Box::new(tokio)) }))
     }

@@ -50,7 +50,7 @@ impl Watch {
 
 #[pymethods]
 impl Watch {
-    /// Waits until there is an event to take, the watch is closed, or the time is over.
+    /// Waits until there is an event to take, the watch is closed, or the timeout expires.
     fn ready(&self, wait_ms: u64) -> PyResult<Pending> {
         let shared = self.shared.get()?.clone();
         Ok(Pending::new(self.shared.runtime, async move {

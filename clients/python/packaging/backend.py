@@ -1,5 +1,5 @@
-"""The build backend: maturin builds the wheel, and this adds the `meshstore` command and the licences to it.
-A wheel for Windows has no command, since a node does not run there.
+"""The build backend: maturin builds the wheel, and this module adds the `meshstore` binary and the licences to it.
+A wheel for Windows has no binary, since a node does not run there.
 
 maturin builds either a module or a program, not both. Settings, as `pip wheel -C NAME=VALUE` or in the environment:
 
@@ -26,7 +26,7 @@ Settings = Optional[dict[str, Any]]
 
 # Cargo runs in the checkout, so that it reads `.cargo/config.toml`.
 ROOT = Path(__file__).resolve().parents[3]
-# What the wheel has in `.dist-info/licenses`, and where the checkout has it.
+# Maps each file in the wheel's `.dist-info/licenses` to its source in the checkout.
 LICENCES = {
     "LICENSE-APACHE": "LICENSE-APACHE",
     "LICENSE-MIT": "LICENSE-MIT",
@@ -50,7 +50,7 @@ def build_editable(
 
 
 class UnsupportedOperation(Exception):
-    """The name by which build frontends know this error."""
+    """Build frontends recognise this exception by its name (PEP 517)."""
 
 
 def build_sdist(sdist_directory: str, config_settings: Settings = None) -> str:
@@ -60,7 +60,7 @@ def build_sdist(sdist_directory: str, config_settings: Settings = None) -> str:
 
 
 def add_command(wheel: Path, command: Path | None) -> None:
-    """Adds the licences to a wheel, and the program, if there is one, as the script `meshstore`."""
+    """Adds the licences to a wheel, and the binary, if there is one, as the script `meshstore`."""
     with zipfile.ZipFile(wheel) as built:
         files = [(entry, built.read(entry)) for entry in built.infolist()]
     [(record, listed)] = [file for file in files if file[0].filename.endswith(".dist-info/RECORD")]
@@ -100,7 +100,7 @@ def _build(hook: str, directory: str, settings: Settings, metadata_directory: st
 
 
 def _build_command(profile: str) -> str:
-    """Builds the command, and returns its path."""
+    """Builds the binary, and returns its path."""
     build = ["cargo", "build", "--locked", "--profile", profile, "--package", "meshstore", "--bin", "meshstore"]
     told = subprocess.check_output([*build, "--message-format", "json-render-diagnostics"], cwd=ROOT)
     [path] = [path for line in told.splitlines() if (path := json.loads(line).get("executable"))]

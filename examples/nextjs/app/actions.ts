@@ -12,7 +12,8 @@ export async function submitBooking(_previous: Outcome | null, form: FormData): 
     name: field('name'),
     seats: Number(field('seats')),
   });
-  // A new page has new booking ids. After an unknown outcome the form must keep its own.
+  // A new page has new booking ids. After an unknown outcome the form must keep its id, so that a retry cannot book
+  // twice.
   if (outcome.status !== 'retry') revalidatePath('/');
   return outcome;
 }

@@ -1,4 +1,4 @@
-// A rush on two servers of the built application, with a new cluster: `meshstore dev --chaos -- npm test`.
+// A load test of two servers of the built application, on a new cluster: `meshstore dev --chaos -- npm test`.
 
 import assert from 'node:assert/strict';
 import { execFile, spawn } from 'node:child_process';
@@ -63,7 +63,7 @@ test('exactly the confirmed seats are sold, and never more than there are', PATI
   let isHealed = false;
   const isOver = () => isHealed && confirmed.quartet >= 40;
 
-  // The faults end, so that even a slow machine sells out.
+  // The faults stop eventually, so that even a slow machine sells out.
   const heal = async () => {
     await Promise.all(servers.map(({ url }) => url));
     await sleep(RUSH_MS);

@@ -1,5 +1,5 @@
-// Scenarioengine is the Go engine of the scenario suite. It does the same as tests/engines/engine.rs: it takes a command from each line
-// of its input, stops at the end of that, and prints a line for each event.
+// Scenarioengine is the Go engine of the scenario suite. It does the same as tests/engines/engine.rs: it reads one command per line
+// of standard input, stops at EOF, and prints a line for each event.
 //
 // usage: scenarioengine ENDPOINTS MESH NODE [CACHE]
 package main
@@ -68,7 +68,7 @@ func printChanges(engine *meshstore.EngineRunner, status meshstore.RunStatus) {
 	}
 }
 
-// handle takes the content fail:TEXT, sleep:MILLISECONDS, echo:TEXT, or anything else.
+// handle acts on the content fail:TEXT, sleep:MILLISECONDS or echo:TEXT, and acknowledges any other.
 func handle(ctx context.Context, delivery *meshstore.Delivery) error {
 	if !utf8.Valid(delivery.Content) {
 		return errors.New("the content is not UTF-8")
@@ -108,7 +108,7 @@ func executeInput(ctx context.Context, engine *meshstore.EngineRunner) {
 	}
 }
 
-// execute takes a node, or @ and a service, as a recipient.
+// execute runs one command. A recipient is a node name, or @ followed by a service name.
 func execute(ctx context.Context, engine *meshstore.EngineRunner, line string) (result string, err error) {
 	words := strings.Split(line, " ")
 	is := func(command string, arguments int) bool { return words[0] == command && len(words) == 1+arguments }
@@ -174,7 +174,7 @@ func resolve(ctx context.Context, engine *meshstore.EngineRunner, service string
 	return strings.Join(each, " "), err
 }
 
-// milliseconds returns 0 for what is not a number.
+// milliseconds parses a number of milliseconds. It returns 0 if the text is not a number.
 func milliseconds(text string) time.Duration {
 	number, _ := strconv.ParseUint(text, 10, 32)
 	return time.Duration(number) * time.Millisecond

@@ -15,7 +15,7 @@ import (
 	"meshstore"
 )
 
-// Context returns a context that ends with the test, or after Patience.
+// Context returns a context that ends with the test, or after twice Patience.
 func Context(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*Patience)
 	t.Cleanup(cancel)

@@ -1,4 +1,5 @@
-// Package testcluster adds to the fixture meshstoretest what only this module's tests need: learners, tokens, proxies and assertions.
+// Package testcluster extends meshstoretest with features that only this module's tests need: learners, tokens, proxies and
+// assertions.
 package testcluster
 
 import (
@@ -63,7 +64,7 @@ func (c *Cluster) nodes() []nodeStatus {
 	return status.Nodes
 }
 
-// AddLearner adds a node without a vote, and returns its id. It runs outside of `meshstore dev`, which adds only voters.
+// AddLearner adds a non-voting node, and returns its id. It runs outside of `meshstore dev`, which adds only voters.
 func (c *Cluster) AddLearner() int {
 	c.t.Helper()
 	c.addresses = append(c.addresses, FreeAddress(c.t))
@@ -184,7 +185,7 @@ func (c *Cluster) command(arguments []string) *exec.Cmd {
 }
 
 // FreeAddress returns an address at which nobody listens, and which no cluster chooses during the test. As in `meshstore dev`, the
-// port is below those of outgoing connections, and is claimed by a UDP socket with the same number.
+// port is below the ephemeral range, and is reserved by a UDP socket with the same number.
 func FreeAddress(t testing.TB) string {
 	for _, offset := range rand.Perm(10_000) {
 		address := fmt.Sprint("127.0.0.1:", 10_000+offset)

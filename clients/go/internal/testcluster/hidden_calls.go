@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 )
 
-// HideCalls returns the address of a proxy that renames calls such as "Mailbox/Commit". So the node responds to them like an older
-// one, which does not know them. Its clients must set DisableStreaming.
+// HideCalls returns the address of a proxy that renames calls such as "Mailbox/Commit", so that the node responds like an older one
+// that does not implement them. Its clients must set DisableStreaming.
 func HideCalls(t testing.TB, target string, calls ...string) string {
 	node := Must(grpc.Dial(target, grpc.WithInsecure()))(t)
 	proxy := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, client grpc.ServerStream) error {
@@ -34,7 +34,7 @@ func HideCalls(t testing.TB, target string, calls ...string) string {
 	return listener.Addr().String()
 }
 
-// passCall passes on a call with one request. An empty message keeps all fields that it does not know.
+// passCall proxies a call with one request. An Empty message preserves unknown fields, so it can carry any message.
 func passCall(client grpc.ServerStream, node *grpc.ClientConn, path string) error {
 	headers, _ := metadata.FromIncomingContext(client.Context())
 	stream, err := node.NewStream(metadata.NewOutgoingContext(client.Context(), headers), &grpc.StreamDesc{ServerStreams: true}, path)
@@ -45,7 +45,7 @@ func passCall(client grpc.ServerStream, node *grpc.ClientConn, path string) erro
 	if err := client.RecvMsg(&request); err != nil {
 		return err
 	}
-	// The reason of a failure comes from RecvMsg.
+	// If this fails, RecvMsg returns the error.
 	_ = stream.SendMsg(&request)
 	for {
 		var response emptypb.Empty

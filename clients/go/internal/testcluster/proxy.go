@@ -82,7 +82,7 @@ func (p *Proxy) pass(from, to net.Conn, answers bool) {
 // Delay adds latency to each response.
 func (p *Proxy) Delay(delay time.Duration) { p.delay.Store(int64(delay)) }
 
-// LoseAnswers lets requests through, and drops all that comes back, until Heal.
+// LoseAnswers lets requests through, and drops all responses, until Heal.
 func (p *Proxy) LoseAnswers() { p.deaf.Store(true) }
 
 // Cut closes all connections, and refuses new ones until Heal.

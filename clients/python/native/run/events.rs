@@ -109,7 +109,7 @@ impl Events {
     }
 }
 
-/// The subscriber writes each warning with one call.
+/// Turns each `write` into a warning event. The subscriber writes each warning with a single call.
 struct WarningWriter(Events);
 
 impl io::Write for WarningWriter {

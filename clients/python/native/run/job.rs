@@ -32,7 +32,7 @@ pub(crate) struct Job {
 }
 
 struct Unfinished {
-    /// Takes why the handler has failed, if it has.
+    /// Sends the handler's failure reason, or `None` on success.
     failure: oneshot::Sender<Option<String>>,
     /// A thread cannot be cancelled, so one that has timed out still counts against the concurrency.
     _slot: Slot,
@@ -40,7 +40,7 @@ struct Unfinished {
 
 #[pymethods]
 impl Job {
-    /// The message, as a `Delivery` of the protos.
+    /// The message, as a protobuf `Delivery`.
     fn delivery(&self) -> PyResult<Decoded> {
         receive::to_python(self.delivery.get()?).map_err(errors::to_exception)
     }
@@ -55,7 +55,7 @@ impl Job {
         Ok(locked(self.unfinished.get()?).as_ref().is_none_or(|unfinished| unfinished.failure.is_closed()))
     }
 
-    /// Lets the runner settle the message by the handler's result, unless the handler has settled it.
+    /// Lets the runner settle the message according to the handler's result, unless the handler has already settled it.
     fn finish(&self, failure: Option<String>, is_settled: bool) -> PyResult<()> {
         if is_settled {
             self.delivery.get()?.mark_settled();
@@ -68,7 +68,7 @@ impl Job {
     }
 }
 
-/// Tells Python if the runner drops a handler's future before the job is finished.
+/// Notifies Python if the runner drops a handler's future before the job is finished.
 struct CancelOnDrop {
     id: u64,
     events: Option<Events>,

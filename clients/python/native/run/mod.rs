@@ -75,7 +75,7 @@ pub(crate) struct EngineSettings {
     node: String,
     ttl_ms: u64,
     state_json: Option<String>,
-    /// 0: as the mailbox's settings say.
+    /// 0 selects the mailbox's setting.
     claim_ms: u64,
     cache: Option<PathBuf>,
     assume_links: bool,
@@ -328,13 +328,13 @@ impl Runner {
         }))
     }
 
-    /// In seconds.
+    /// The time since the store last confirmed the graph, in seconds.
     fn graph_age(&self) -> PyResult<Option<f64>> {
         Ok(self.engine()?.graph_age().map(|age| age.as_secs_f64()))
     }
 }
 
-/// Runs, and queues each change of the status and the outcome.
+/// Runs the runner, and queues an event for each status change and for the final outcome.
 async fn run_and_report(runner: AnyRunner, handler: Handler, events: Events) {
     let mut status = runner.watch_status();
     let report = async {

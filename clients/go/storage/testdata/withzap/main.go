@@ -1,4 +1,4 @@
-// This program gives the storage the loggers of zap. It is in testdata so that the module does not depend on zap.
+// This program passes zap loggers to the storage. It is in testdata so that the module does not depend on zap.
 package main
 
 import (

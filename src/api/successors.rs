@@ -56,11 +56,13 @@ fn remove(files: &mut FileDescriptorSet, name: &str) -> Option<()> {
                 (vec![4, at, 2], remove_first(&mut message.field, |field| field.name() == member)?)
             }
             Some((at, message)) => {
-                let (inner, enum_proto) = (0..).zip(&mut message.enum_type).find(|(_, enum_proto)| enum_proto.name() == nested)?;
+                let (inner, enum_proto) =
+                    (0..).zip(&mut message.enum_type).find(|(_, enum_proto)| enum_proto.name() == nested)?;
                 (vec![4, at, 4, inner, 2], remove_first(&mut enum_proto.value, |value| value.name() == member)?)
             }
             None => {
-                let (at, enum_proto) = (0..).zip(&mut file.enum_type).find(|(_, enum_proto)| enum_proto.name() == parent)?;
+                let (at, enum_proto) =
+                    (0..).zip(&mut file.enum_type).find(|(_, enum_proto)| enum_proto.name() == parent)?;
                 (vec![5, at, 2], remove_first(&mut enum_proto.value, |value| value.name() == member)?)
             }
         };

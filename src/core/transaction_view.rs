@@ -328,7 +328,7 @@ impl Source for TransactionView {
         if self.pending.is_empty() {
             return self.ground.fault(fault);
         }
-        tracing::error!(%fault, "what a transaction has written does not fit what it reads");
+        tracing::error!(%fault, "a transaction's writes are inconsistent with the data that it reads");
         Error::TransactionAborted(
             "its writes do not fit the data that it reads; the leader's log has the details".into(),
         )

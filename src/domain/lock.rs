@@ -171,7 +171,7 @@ pub fn acquire(view: &View, principal: &str, claim: &Claim) -> Result<(Option<Wr
         (_, _, None) => {
             let lease::CounterUpdate { guards, operation: counter } = lease_keys::recount(view, *lease, 1)?;
             let Operation::Put { key: prefix, put } = put(key, &stored) else {
-                return Err(view.fault(Fault::bug("a lock is not put")));
+                return Err(view.fault(Fault::bug("the write of a lock is not a put")));
             };
             (Some(Write::guarded(guards, vec![Operation::PutStamped { prefix, put }, counter])), ClaimStatus::Waits)
         }

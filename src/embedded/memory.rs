@@ -347,11 +347,7 @@ mod tests {
         }
         let live = versions.live;
         let garbage = versions.garbage;
-        assert_eq!(
-            (live.versions, garbage),
-            (1, Usage::default()),
-            "a deletion was the last, and is not carried over"
-        );
+        assert_eq!((live.versions, garbage), (1, Usage::default()), "a deletion was the last, and is not carried over");
         assert_eq!(revision, 2);
         let first = [("gone", "first"), ("kept", "first")].map(|(key, value)| (key.into(), value.into()));
         assert_eq!(view.range(b"", None, 10).unwrap(), first);

@@ -126,7 +126,9 @@ impl Chunks {
                     return Ok(Some(RangeResponse { kvs, ..RangeResponse::default() }));
                 }
             }
-            let Some((key, _)) = records.get(batch_size - 1) else { return Ok(Some(RangeResponse { kvs, ..last_chunk })) };
+            let Some((key, _)) = records.get(batch_size - 1) else {
+                return Ok(Some(RangeResponse { kvs, ..last_chunk }));
+            };
             self.next_key = successor(&key.user_bytes());
             batch_size = READ_BATCH.min(2 * batch_size);
         }

@@ -339,7 +339,8 @@ impl Store {
     pub fn freeze(&self, checkpoint: Checkpoint) {
         self.0.flush_requested.store(false, Ordering::Release);
         let active_since = self.0.environment.clock.monotonic();
-        *self.0.ages.lock().unwrap_or_else(PoisonError::into_inner) = MemtableAges { active_since, written_since: None };
+        *self.0.ages.lock().unwrap_or_else(PoisonError::into_inner) =
+            MemtableAges { active_since, written_since: None };
         let tables = self.0.tables.load();
         let newest = match tables.frozen.first() {
             Some(frozen) => Some(frozen.checkpoint.position),

@@ -49,7 +49,13 @@ pub fn check(history: &[Op]) -> Verdict {
 }
 
 /// Checks that a number always has the same value.
-fn check_same_value(values_by_number: &mut BTreeMap<u64, u64>, number: u64, value: u64, operation: &Op, problems: &mut Problems) {
+fn check_same_value(
+    values_by_number: &mut BTreeMap<u64, u64>,
+    number: u64,
+    value: u64,
+    operation: &Op,
+    problems: &mut Problems,
+) {
     let first = *values_by_number.entry(number).or_insert(value);
     if first != value {
         problems.add(|| format!("number {number} is {first} and {value}, {}", describe_timing(operation)));

@@ -136,12 +136,14 @@ fn check_fan_out(history: &[Op], mailbox: u64, problems: &mut Problems) {
             (Effect::Never, Some(_)) => problem("was never published, but reached"),
             (Effect::At(revision), Some(position)) if position != revision => problem("has a wrong position in"),
             (Effect::At(revision), None)
-                if subscribed.took_effect_by(revision) == Some(true) && unsubscribed.took_effect_by(revision) == Some(false) =>
+                if subscribed.took_effect_by(revision) == Some(true)
+                    && unsubscribed.took_effect_by(revision) == Some(false) =>
             {
                 problem("was published during the subscription, but did not reach");
             }
             (_, Some(position))
-                if subscribed.took_effect_by(position) == Some(false) || unsubscribed.took_effect_by(position) == Some(true) =>
+                if subscribed.took_effect_by(position) == Some(false)
+                    || unsubscribed.took_effect_by(position) == Some(true) =>
             {
                 problem("was published outside of the subscription, but reached");
             }

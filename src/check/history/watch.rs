@@ -93,7 +93,9 @@ impl Watcher {
             }
             Event::Reset(after) => {
                 if *after < self.known_revision {
-                    problems.add(|| format!("a reset to {after}, behind {}, {}", self.known_revision, describe_timing(operation)));
+                    problems.add(|| {
+                        format!("a reset to {after}, behind {}, {}", self.known_revision, describe_timing(operation))
+                    });
                 }
                 self.reset_from = Some(self.known_revision);
             }
@@ -106,7 +108,9 @@ impl Watcher {
             }
             Event::Changes { revision, changes, resynced: false } => {
                 if *revision <= self.known_revision {
-                    problems.add(|| format!("{revision} comes after {}, {}", self.known_revision, describe_timing(operation)));
+                    problems.add(|| {
+                        format!("{revision} comes after {}, {}", self.known_revision, describe_timing(operation))
+                    });
                 }
                 for change in changes {
                     let mirrored = self.mirror.get(&change.key).copied();

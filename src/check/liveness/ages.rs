@@ -62,7 +62,8 @@ impl AgeLimits {
     }
 
     pub(super) async fn check(&self, limit: Duration) -> Result<(), String> {
-        let count = async |aged: &AgeLimitedData| retry("a read has not succeeded", limit, async || aged.counts().await).await;
+        let count =
+            async |aged: &AgeLimitedData| retry("a read has not succeeded", limit, async || aged.counts().await).await;
         let left = count(&self.week).await?;
         if left != self.initial_counts {
             return Err(format!(

@@ -65,8 +65,9 @@ impl Workload for Bank {
     fn prepare(self: Arc<Self>, client: Client) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             let create_accounts = Transaction::default().require(RecordId::State(name(0)), Condition::Missing);
-            let create_accounts =
-                (0..ACCOUNTS).fold(create_accounts, |transaction, account| transaction.put_state(name(account), INITIAL_BALANCE.to_string()));
+            let create_accounts = (0..ACCOUNTS).fold(create_accounts, |transaction, account| {
+                transaction.put_state(name(account), INITIAL_BALANCE.to_string())
+            });
             client.commit(create_accounts).await.map(drop)
         })
     }

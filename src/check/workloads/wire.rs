@@ -15,7 +15,9 @@ pub(super) fn request<T>(message: T) -> Request<T> {
 }
 
 /// The result of one attempt. Without a response in time, its outcome is unknown.
-pub(super) async fn attempt_result<T>(result: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>) -> Result<T> {
+pub(super) async fn attempt_result<T>(
+    result: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+) -> Result<T> {
     match tokio::time::timeout(ATTEMPT_TIMEOUT * 2, result).await {
         Ok(result) => result.map(tonic::Response::into_inner).map_err(|status| error_from_status(&status)),
         Err(_) => Err(Error::Unknown("no answer".into())),

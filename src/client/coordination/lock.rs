@@ -81,7 +81,7 @@ impl Lock {
     pub async fn acquire(&self, timeout: Duration) -> Result<LockGuard> {
         match self.acquire_unless(timeout, std::future::pending()).await? {
             Some(guard) => Ok(guard),
-            None => Err(Error::Unexpected("nobody gave up, and the lock was given up".into())),
+            None => Err(Error::Unexpected("the wait for the lock ended, but was not cancelled".into())),
         }
     }
 

@@ -364,7 +364,8 @@ impl Pending {
     }
 
     fn insert_pairs(&mut self, pairs: impl IntoIterator<Item = (Bytes, Option<Bytes>)>) {
-        let size = |key: &Bytes, value: &Option<Bytes>| key.len() + value.as_ref().map_or(0, Bytes::len) + PAIR_OVERHEAD_BYTES;
+        let size =
+            |key: &Bytes, value: &Option<Bytes>| key.len() + value.as_ref().map_or(0, Bytes::len) + PAIR_OVERHEAD_BYTES;
         for (key, value) in pairs {
             self.pair_bytes += size(&key, &value);
             if let Some(before) = self.pairs.insert(key.clone(), value) {

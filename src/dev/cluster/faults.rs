@@ -113,7 +113,10 @@ impl Supervisor {
     async fn wait_until_terminated(&self, ids: &[u64]) {
         let is_still_running = |member: &Member| member.is_terminating && member.process.is_some();
         self.wait_for(NODE_TIMEOUT, |state| (!state.members_in(ids).any(is_still_running)).then_some(())).await;
-        self.state().members_in_mut(ids).filter(|member| is_still_running(member)).for_each(|member| member.process = None);
+        self.state()
+            .members_in_mut(ids)
+            .filter(|member| is_still_running(member))
+            .for_each(|member| member.process = None);
     }
 
     /// Records a change in the timeline, sends each node its faults, and waits until every running, unpaused node has
@@ -130,8 +133,9 @@ impl Supervisor {
 
     /// Waits until the nodes report `lacks_space`. A timeout is not an error: the real disk may be full, too.
     async fn wait_for_space(&self, ids: &[u64], lacks_space: bool) {
-        let has_noticed =
-            |state: &State| state.members_in(ids).filter_map(Member::report).all(|report| report.lacks_space == lacks_space);
+        let has_noticed = |state: &State| {
+            state.members_in(ids).filter_map(Member::report).all(|report| report.lacks_space == lacks_space)
+        };
         self.wait_for(SPACE_CHECK_TIMEOUT, |state| has_noticed(state).then_some(())).await;
     }
 }

@@ -63,7 +63,8 @@ impl Supervisor {
             return Err(Error::Invalid("nodes are removed one at a time; name one".into()));
         };
         self.leader().await?;
-        let set_leaving = |is_leaving| self.state().members_in_mut(&[id]).for_each(|member| member.is_leaving = is_leaving);
+        let set_leaving =
+            |is_leaving| self.state().members_in_mut(&[id]).for_each(|member| member.is_leaving = is_leaving);
         set_leaving(true);
         let mut command = self.command();
         let is_removed = |state: &State| (!state.members.contains_key(&id)).then_some(());

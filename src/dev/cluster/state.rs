@@ -137,7 +137,9 @@ impl State {
     }
 
     pub(super) fn signal(&mut self, ids: &[u64], signal: Signal) {
-        self.members_in_mut(ids).filter_map(|member| member.process.as_mut()).for_each(|process| process.signal(signal));
+        self.members_in_mut(ids)
+            .filter_map(|member| member.process.as_mut())
+            .for_each(|process| process.signal(signal));
     }
 
     /// Kills these nodes. All are signalled before the first is reaped.

@@ -207,7 +207,7 @@ impl Batch {
         let Checkpoint { target: name, mut processed, mut last_key } = checkpoint;
         // The definition and its progress record are always deleted together.
         let Some(target) = T::find(view, progress, &name)? else {
-            return Err(view.fault(Fault::bug(format!("the record {progress} is of no index"))));
+            return Err(view.fault(Fault::bug(format!("the record {progress} belongs to no index"))));
         };
         self.compares.push(target.guard());
         let mut start = if last_key.is_empty() { vec![] } else { successor(&last_key) };

@@ -82,9 +82,9 @@ impl<'r, S: Searchable> Executor<'r, S> {
         let user_key = key.user_bytes();
         self.page.next_position = Some(match self.paging.sorted {
             false => user_key,
-            true => {
-                [user_key.as_ref(), &sort_key_checksum(&self.source.sort_key(self.view, &key, &record)?)].concat().into()
-            }
+            true => [user_key.as_ref(), &sort_key_checksum(&self.source.sort_key(self.view, &key, &record)?)]
+                .concat()
+                .into(),
         });
         Ok(())
     }

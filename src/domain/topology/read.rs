@@ -67,7 +67,7 @@ pub(crate) fn node_at(view: &View, address: &str) -> Result<Option<Stored<Node>>
     let record = view.record(&key)?.ok_or_else(|| item::dangling_entry(view, &key))?;
     match item::decode(view, &key, &record)? {
         Item::Node(node) => Ok(Some(stored(&record, node))),
-        _ => Err(super::draft::corrupt(view, &key, &"it has the address of a node, and is none")),
+        _ => Err(super::draft::corrupt(view, &key, &"it has a node's address, but is not a node")),
     }
 }
 

@@ -98,7 +98,13 @@ impl<T: Copy + PartialEq> Evidence<T> {
     }
 
     /// Parses a cell with both conventions. Returns whether it is consistent with the earlier cells.
-    fn observe_cell<V: PartialEq>(&mut self, line: u64, text: &str, choices: [T; 2], parse: fn(&str, T) -> Option<V>) -> bool {
+    fn observe_cell<V: PartialEq>(
+        &mut self,
+        line: u64,
+        text: &str,
+        choices: [T; 2],
+        parse: fn(&str, T) -> Option<V>,
+    ) -> bool {
         if let Some(proven) = self.proven {
             return parse(text, proven).is_some();
         }
@@ -171,7 +177,12 @@ impl Column {
                 self.observe_number(line, text);
             }
             Type::Date | Type::Datetime => {
-                self.dates.observe_cell(line, text, [DateOrder::DayFirst, DateOrder::MonthFirst], dates::parse_detected);
+                self.dates.observe_cell(
+                    line,
+                    text,
+                    [DateOrder::DayFirst, DateOrder::MonthFirst],
+                    dates::parse_detected,
+                );
             }
             Type::Any => self.observe_untyped(line, text),
             _ => {}

@@ -66,7 +66,11 @@ pub(super) fn parse(text: &str, order: DateOrder) -> Option<DateTime> {
         "" => None,
         zone => Some(offset(zone)?),
     };
-    Some(DateTime { date: calendar_date(date, order)?, time: format!("{hour:02}:{}{seconds}", group(&parts, 2)), offset })
+    Some(DateTime {
+        date: calendar_date(date, order)?,
+        time: format!("{hour:02}:{}{seconds}", group(&parts, 2)),
+        offset,
+    })
 }
 
 fn calendar_date(text: &str, order: DateOrder) -> Option<String> {

@@ -167,8 +167,12 @@ fn columns(
         return Err(format!("has no column {}, which {} names", display_text(&chosen.title), options.names.types));
     }
     let chosen: HashMap<&String, &Type> = options.types.iter().map(|chosen| (&chosen.title, &chosen.kind)).collect();
-    let unfilled_fields: HashMap<String, &String> =
-        declared.keys().rev().filter(|field| !titles.contains(field)).map(|field| (normalize_name(field), field)).collect();
+    let unfilled_fields: HashMap<String, &String> = declared
+        .keys()
+        .rev()
+        .filter(|field| !titles.contains(field))
+        .map(|field| (normalize_name(field), field))
+        .collect();
     let named = || header.titles.iter().enumerate().filter_map(|(index, title)| Some((index, title.as_ref()?)));
     let mut names = Vec::new();
     for (_, title) in named() {

@@ -128,7 +128,7 @@ impl OpenSegment {
         let (envelope, header_bytes) = codec::open_any(&start).map_err(|error| Fault::damaged(&path, 0, error))?;
         check_version(&path, 0, &envelope)?;
         if envelope.kind != Kind::LogSegment as u8 {
-            return Err(Fault::damaged(&path, 0, "no segment header stands here"));
+            return Err(Fault::damaged(&path, 0, "the segment header is missing"));
         }
         let header: SegmentHeader =
             codec::decode_payload(envelope.payload).map_err(|error| Fault::damaged(&path, 0, error))?;
@@ -266,7 +266,7 @@ impl Replay {
         if let Some(kept) = self.checkpoint.last.filter(|_| last > index_of(self.checkpoint.purged))
             && !self.has_entry(kept.index)
         {
-            return Err(format!("it voids the entries after {kept}, which is missing"));
+            return Err(format!("it truncates the log after entry {kept}, which is missing"));
         }
         self.last_deleted = self.last_deleted.min(last);
         self.index.truncate(last);

@@ -283,7 +283,7 @@ pub(super) struct Upload {
 
 impl Upload {
     pub(super) async fn put(&mut self, bytes: Bytes) -> Result<(), Fault> {
-        let Some(writer) = &mut self.writer else { return Err(Fault::bug("a file that has ended is written")) };
+        let Some(writer) = &mut self.writer else { return Err(Fault::bug("write to a file that is already closed")) };
         writer.put(bytes).await.map_err(|error| self.location.fault("cannot write to", &error))
     }
 

@@ -40,7 +40,8 @@ impl Logins {
     pub(super) fn authenticate(&self, token: &str, is_recheck: bool) -> Result<Principal> {
         let invalid = || Error::Unauthenticated("the token is unknown here, or its password was changed".into());
         let Claims { user, issued_at_ms, .. } = self.verify(token)?.ok_or_else(invalid)?;
-        if !is_recheck && self.token_ttl_ms.is_some_and(|ttl_ms| self.node.wall_ms().saturating_sub(issued_at_ms) > ttl_ms)
+        if !is_recheck
+            && self.token_ttl_ms.is_some_and(|ttl_ms| self.node.wall_ms().saturating_sub(issued_at_ms) > ttl_ms)
         {
             return Err(Error::Unauthenticated("the token has expired; log in again".into()));
         }

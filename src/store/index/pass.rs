@@ -21,7 +21,7 @@ use bytes::Bytes;
 use meshstore_api::{error::Fault, model::key::successor};
 
 use super::{
-    Index, INDEXED_KEYSPACES,
+    INDEXED_KEYSPACES, Index,
     engine::{Page, Pair},
 };
 use crate::{

@@ -170,7 +170,8 @@ impl Built {
             *tables = Tables::new(shared.files.set());
         });
         let active_since = shared.environment.clock.monotonic();
-        *shared.ages.lock().unwrap_or_else(PoisonError::into_inner) = MemtableAges { active_since, written_since: None };
+        *shared.ages.lock().unwrap_or_else(PoisonError::into_inner) =
+            MemtableAges { active_since, written_since: None };
         shared.wake_workers();
         (checkpoint, replaced)
     }

@@ -121,7 +121,8 @@ impl Syntax {
             text.starts_with(char::is_alphabetic)
                 && text.chars().all(|char| char.is_alphanumeric() || "_-.".contains(char))
         };
-        let begins_with_name = |separator: char| line.split_once(separator).is_some_and(|(name, _)| is_name(name.trim_end()));
+        let begins_with_name =
+            |separator: char| line.split_once(separator).is_some_and(|(name, _)| is_name(name.trim_end()));
         let bracketed = line.trim_start_matches('[').split(']').next().unwrap_or_default().trim();
         match line.chars().next()? {
             '[' if is_name(bracketed) && !["true", "false", "null", "NaN"].contains(&bracketed) => Some(Self::Toml),

@@ -28,7 +28,9 @@ pub fn visible(text: &str) -> Cow<'_, str> {
         return Cow::Borrowed(text);
     }
     Cow::Owned(
-        text.chars().map(|char| if needs_escape(char) { char.escape_default().to_string() } else { char.into() }).collect(),
+        text.chars()
+            .map(|char| if needs_escape(char) { char.escape_default().to_string() } else { char.into() })
+            .collect(),
     )
 }
 

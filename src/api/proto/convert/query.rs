@@ -58,8 +58,7 @@ pub fn with_notation(wire: Option<v1::Filter>, filter_json: &str) -> Option<v1::
 /// Removes the filter in MongoDB's notation from the filter of a request, and returns it; empty if there is none.
 /// Errors: `InvalidArgument`.
 pub fn take_notation(wire: &mut Option<v1::Filter>) -> Result<String> {
-    let is_notation =
-        |wire: &mut v1::Filter| matches!(&wire.filter, Some(filter::Filter::Field(condition)) if has_matches_operator(condition));
+    let is_notation = |wire: &mut v1::Filter| matches!(&wire.filter, Some(filter::Filter::Field(condition)) if has_matches_operator(condition));
     let extracted = match wire {
         Some(v1::Filter { filter: Some(filter::Filter::All(list)) }) => list.filters.extract_if(.., is_notation).next(),
         _ => wire.take_if(is_notation),

@@ -132,9 +132,8 @@ async fn copy_collection(session: &Session, from: &Client, name: &str, to: &str)
     let bar = ProgressBar::new(info.documents);
     let copying = copy_documents(&live, &source, &schema.owner_field, |written| bar.set_position(written));
     let written = copying.await.map_err(|error| {
-        let advice = format!(
-            "the documents copied so far are in {to}: run `meshstore broker drop {to}` before you try again"
-        );
+        let advice =
+            format!("the documents copied so far are in {to}: run `meshstore broker drop {to}` before you try again");
         Failure::Api(error).after(&advice)
     })?;
     bar.finish_and_clear();

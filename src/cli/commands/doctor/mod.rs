@@ -76,7 +76,13 @@ struct Finding {
 
 impl Finding {
     fn ok(topic: &'static str, observation: impl Into<String>) -> Self {
-        Self { topic, level: Level::Ok, observation: observation.into(), advice: String::new(), needs_all_voters: false }
+        Self {
+            topic,
+            level: Level::Ok,
+            observation: observation.into(),
+            advice: String::new(),
+            needs_all_voters: false,
+        }
     }
 
     fn warning(self, advice: impl Into<String>) -> Self {

@@ -7,7 +7,7 @@ use std::{
 
 use meshstore_client::{Client, latest_status_of_all};
 
-use super::{NodeStatus, Responses, responding, most_current};
+use super::{NodeStatus, Responses, most_current, responding};
 
 /// Maximum number of polls for hashes at the same log position. Under ongoing writes the nodes may never be at the same
 /// position.

@@ -360,7 +360,7 @@ pub(super) fn page(view: &View, start: &[u8]) -> Result<Vec<Collection>> {
 pub fn drop(view: &View, actor: &Actor, name: &str) -> Result<Write> {
     let mut batch = CollectionBatch::new(view, actor)?;
     batch.drop(name)?;
-    batch.write().ok_or_else(|| Error::Unexpected("a collection that takes nothing to be dropped".into()))
+    batch.write().ok_or_else(|| Error::Unexpected("dropping the collection produced no write".into()))
 }
 
 /// Describes a collection. Also returns the scope of its documents, for which the core counts their number and size. If the

@@ -93,7 +93,7 @@ impl BackfillTarget for Collection {
 
     fn abort(&self, view: &View, violation: Violation) -> Result<(Vec<Compare>, Vec<Operation>)> {
         let Violation { progress, reason: failed } = violation;
-        let missing = || view.fault(Fault::bug(format!("the record {progress} is of no index")));
+        let missing = || view.fault(Fault::bug(format!("the record {progress} belongs to no index")));
         let index = self.indexes.iter().find(|index| index.progress_key() == progress).ok_or_else(missing)?;
         tracing::warn!(collection = self.name(), index = index.definition.name, "an index cannot be built");
         let mut scopes = Scopes::read(view)?;

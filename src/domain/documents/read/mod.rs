@@ -337,7 +337,8 @@ impl<'s> Documents<'s> {
         self.with_plan(view, |plan, conjuncts, explanation| {
             // Indexes order booleans and objects differently from MongoDB.
             let differently_ordered = vec![Value::Bool(false), Value::Bool(true), Value::Object("{}".into())];
-            if !matches!(plan, Plan::Ordered(path) if !path.may_end_with(view, conjuncts, differently_ordered.clone())?) {
+            if !matches!(plan, Plan::Ordered(path) if !path.may_end_with(view, conjuncts, differently_ordered.clone())?)
+            {
                 return Ok(None);
             }
             let only_ids = Projection::parse(&[path::ID.into()], &[])?;

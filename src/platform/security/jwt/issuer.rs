@@ -188,8 +188,9 @@ impl Issuer {
     pub(super) async fn refresh(&self, cache_path: Option<&Path>) -> bool {
         let issuer = &self.config.issuer;
         let started_at = Instant::now();
-        let fetched =
-            timeout(FETCH_TIMEOUT, self.fetch_keys(cache_path)).await.unwrap_or_else(|_| Err("no response in time".into()));
+        let fetched = timeout(FETCH_TIMEOUT, self.fetch_keys(cache_path))
+            .await
+            .unwrap_or_else(|_| Err("no response in time".into()));
         let problem = fetched.as_ref().err().cloned();
         if let Some(reason) = problem.as_ref().filter(|_| problem != self.problem()) {
             tracing::warn!(issuer, "cannot get the keys of an issuer, so the known ones stay in use: {reason}");
@@ -223,7 +224,9 @@ impl Issuer {
         let json = fetch::get(&self.config, &url).await?;
         let keys = KeySet::parse(&json).map_err(|reason| format!("{url} {reason}"))?;
         if let Some(cache_path) = cache_path.map(Path::to_owned) {
-            let saved = blocking(move || save(&cache_path, &json).map_err(|error| format!("{}: {error}", cache_path.display())));
+            let saved = blocking(move || {
+                save(&cache_path, &json).map_err(|error| format!("{}: {error}", cache_path.display()))
+            });
             if let Err(reason) = saved.await {
                 tracing::warn!("cannot save the keys of an issuer for the next start: {reason}");
             }

@@ -225,7 +225,7 @@ pub(super) async fn redrive(node: &Node, caller: Caller, mailbox: &str, ids: &[S
     // Counted in the outcome, which may be that of an earlier attempt.
     let count = match done.outcome {
         Some(Outcome::Applied { results, .. }) => results.len(),
-        Some(_) => return Err(Error::Unexpected("dead letters were put back, but their number is lost".into())),
+        Some(_) => return Err(Error::Unexpected("dead letters were requeued, but their count is unknown".into())),
         None => 0,
     };
     Ok((done.revision, count as u64))

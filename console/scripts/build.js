@@ -10,7 +10,7 @@ import { bundle } from './bundle.js';
 const home = join(import.meta.dirname, '..');
 const served = join(home, '../src/server/edges/console/page');
 
-/** A notice of the Apache or the BSD licence, up to its last words. Other comments may follow without a gap. */
+/** Matches an Apache or BSD licence notice up to its last words, since other comments may follow directly. */
 const NOTICE = /^.*?(limitations under the License|SUCH DAMAGE)\./s;
 
 /** The licence texts of all packages that the bundle may contain. */

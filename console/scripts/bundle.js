@@ -4,7 +4,7 @@ import { basename, join } from 'node:path';
 
 import { build } from 'esbuild';
 
-/** The content of `app.js` and `app.css`, by their names. */
+/** Returns the contents of `app.js` and `app.css`, keyed by file name. */
 export async function bundle() {
   const { outputFiles } = await build({
     absWorkingDir: join(import.meta.dirname, '..'),

@@ -10,12 +10,12 @@ const { values } = parseArgs({
 });
 const [records, runs] = [Number(values.records), Number(values.runs)];
 
-/** Each view has its data when the selector finds so many elements with this text. */
+/** A view counts as loaded once `selector` finds at least `least` elements that match `text`. */
 const CLUSTER = { place: '#/cluster', selector: '.member-log', text: '^(\\D+[\\d,]+){4}$', least: 3 };
 const DATA = { place: '#/data/state', selector: 'tbody tr', text: 'fill/', least: 1 };
 const RED = { selector: '.member.silent', text: '', least: 1 };
 
-/** Runs in the page. Resolves with the time since 1970 at which the view had its data. */
+/** Runs in the page. Sets `window.shown` to a promise of the Unix time, in ms, at which the view was loaded. */
 function whenShown({ selector, text, least }) {
   const has = () => [...document.querySelectorAll(selector)].filter((one) => RegExp(text).test(one.textContent));
   window.shown = new Promise((resolve) => {
@@ -56,13 +56,13 @@ async function load(browser, url, view) {
   return measured;
 }
 
-/** Kills or freezes the leader, which has served the page. */
+/** Kills or freezes the leader, which served the page, and measures how long until the page shows it as down. */
 async function untilRed(browser, cluster, how) {
   const leader = await cluster.leader();
   const page = await visit(browser, cluster.consoles[leader - 1], CLUSTER);
   await page.getByText('Healthy').waitFor({ timeout: 120_000 });
   await page.evaluate(whenShown, RED);
-  // Otherwise the node would always stop at the same point between two requests of the page.
+  // Add jitter, or the node would always stop at the same point in the page's polling cycle.
   await page.waitForTimeout(Math.random() * 1_000);
   const begunMs = Date.now();
   await cluster[how](leader);

@@ -1,18 +1,18 @@
-// Numbers, sizes and times as people read them.
+// Human-readable formatting of numbers, sizes and times.
 
 type Numeric = number | bigint;
 
-/** With all its digits. */
+/** Formats a number in full, with thousands separators. */
 export function count(number: Numeric): string {
   return number.toLocaleString('en');
 }
 
-/** `3 documents`. */
+/** Formats a count with its noun, such as `3 documents`. */
 export function pluralize(number: Numeric, one: string, many = `${one}s`): string {
   return `${count(number)} ${Number(number) === 1 ? one : many}`;
 }
 
-/** Whole, or with one decimal if it is below 10. */
+/** Rounds to a whole number, or to one decimal place below 10. */
 export function rounded(number: number): string {
   return number.toLocaleString('en', { maximumFractionDigits: Math.abs(number) < 10 ? 1 : 0 });
 }

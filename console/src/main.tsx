@@ -16,7 +16,7 @@ import { finishProviderLogin } from './shell/session';
 
 type View = (props: Route) => JSX.Element;
 
-/** All pages are in one bundle. `import()` defers evaluating a page until the user opens it, which shortens the start. */
+/** All pages are in one bundle. `import()` defers evaluating a page until it is opened, which speeds up startup. */
 const PAGES = new Map<string, () => Promise<View>>([
   ['Cluster', async () => (await import('./pages/cluster')).ClusterPage],
   ['Mesh', async () => (await import('./pages/mesh')).MeshPage],

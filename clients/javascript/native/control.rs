@@ -27,7 +27,7 @@ impl CallControl {
         Ok(Self { fence: fence.map(|v1::Fence { lock, token }| Fence { lock, token }), aborted: Arc::default() })
     }
 
-    /// Ends the call, so that it makes no further attempt.
+    /// Aborts the call, so that it makes no further attempt.
     #[napi]
     pub fn abort(&self) {
         self.aborted.notify_one();
@@ -35,7 +35,8 @@ impl CallControl {
 }
 
 impl CallControl {
-    /// Makes the call. One to a store in this process always runs to its end, since the package's watches need its outcome.
+    /// Runs the call. A call to an embedded store always runs to completion, since the package's watches need its
+    /// outcome.
     pub(crate) async fn run<F>(self, backend: Backend, call: impl FnOnce(Backend) -> F) -> Result<Vec<u8>>
     where
         F: Future<Output = Result<Vec<u8>>>,

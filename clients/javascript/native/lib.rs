@@ -32,7 +32,7 @@ pub use self::{
 /// An error of the store, in the form in which a node sends it.
 #[napi(object)]
 pub struct Refusal {
-    /// The text for people.
+    /// The human-readable message.
     pub message: String,
     /// An encoded `google.rpc.Status`.
     pub status: Buffer,

@@ -17,7 +17,7 @@ pub struct Settings {
     pub backend: String,
     /// The data directory, or the SQLite file.
     pub path: Option<String>,
-    /// The most values of a store in memory.
+    /// The maximum number of values in an in-memory store.
     pub capacity: Option<u32>,
     /// A connection string.
     pub url: Option<String>,
@@ -33,13 +33,13 @@ pub struct Settings {
     pub cert: Option<String>,
     /// The key of that certificate, in PEM.
     pub key: Option<String>,
-    /// A path, instead of `token`.
+    /// The path of a file that holds the token, instead of `token`.
     pub token_file: Option<String>,
-    /// A path, instead of `ca`.
+    /// The path of a file that holds the CA certificate, instead of `ca`.
     pub ca_file: Option<String>,
-    /// A path, instead of `cert`.
+    /// The path of a file that holds the caller's certificate, instead of `cert`.
     pub cert_file: Option<String>,
-    /// A path, instead of `key`.
+    /// The path of a file that holds the key, instead of `key`.
     pub key_file: Option<String>,
     /// The SPIFFE ID that nodes must have.
     pub server_id: Option<String>,

@@ -31,7 +31,7 @@ impl Watcher {
         }
     }
 
-    /// Ends the watch, and a [`next`](Self::next) that waits.
+    /// Ends the watch, including any pending [`next`](Self::next).
     #[napi]
     pub async fn close(&self) {
         self.closed.send_replace(true);

@@ -45,7 +45,7 @@ export async function answer<Result, Empty>(
   }
 }
 
-/** Builds a multi-key result. `given` is the caller's argument, which names the keys if the whole call has failed. */
+/** Builds a multi-key result. `given` is the caller's argument, which supplies the keys if the whole call failed. */
 export function batchAnswer(
   scope: Scope,
   outcome: Answer<{ keys: { key: string; error?: string }[] }>,

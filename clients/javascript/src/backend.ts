@@ -30,7 +30,7 @@ export interface Abilities {
   durable: boolean;
 }
 
-/** The maximum number of items that a node puts on a page. */
+/** The maximum number of items that a node returns per page. */
 export const PAGE_LIMIT = 1_000;
 
 /** Optional per-call controls. */
@@ -39,7 +39,7 @@ export interface CallControl {
   signal?: AbortSignal;
   /** A write is refused unless this lock is held. Only with `abilities.locks`. */
   fence?: Fence;
-  /** The span of the call, unless the program is in one of its own. */
+  /** The trace context of the call, used unless the application has an active span. */
   trace?: TraceContext;
 }
 
@@ -88,7 +88,7 @@ export class Connection {
     return this.#closed !== undefined;
   }
 
-  /** Aborted by `close`, which still waits for the calls that its listeners make. */
+  /** Aborted by `close`, which then waits for any calls that the signal's listeners make. */
   get closing(): AbortSignal {
     return this.#closing.signal;
   }
@@ -165,7 +165,7 @@ export class Connection {
   }
 }
 
-/** Whether a call changes data. Only those have an `attempt`, which nodes use to deduplicate retries. */
+/** Whether a call changes data. Only such calls have an `attempt` field, which nodes use to deduplicate retries. */
 export function isWrite(method: DescMethodUnary): boolean {
   return 'attempt' in method.input.field;
 }

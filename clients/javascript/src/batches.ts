@@ -11,7 +11,7 @@ import type { Scope } from './scope.js';
 interface Batches {
   collection: CollectionName;
   filter: object;
-  /** Begins after this id. */
+  /** Only documents with a greater id are changed. */
   after: string;
   /** Changes the documents that match a filter, in one transaction. */
   change: (filterJson: string) => Promise<{ matched: bigint; modified: bigint }>;

@@ -39,7 +39,7 @@ interface StepOutcome {
   deleted?: bigint;
 }
 
-/** An operation whose arguments are checked. */
+/** An operation whose arguments have been validated. */
 type Step = (scope: Scope, collection: CollectionName) => Promise<StepOutcome>;
 
 const insertOne: Check<Step> = (given, argument) => {

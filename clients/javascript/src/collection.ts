@@ -262,7 +262,8 @@ export class Collection<T extends object = Record<string, unknown>> {
    */
   bulkWrite(operations: readonly BulkOperation<T>[], options: Abortable = {}): Promise<BulkResult> {
     const { transactionId: outer } = this.#scope.settings;
-    // In the caller's transaction every error blocks the commit, which would write the operations before it.
+    // Inside the caller's transaction, any error must block the commit, or the operations before the failed one would
+    // be written.
     return this.#scope.connection.writes.trackStrictly(outer, async () => {
       const scope = this.#scope.until(options);
       const steps = listOf(bulkStep)(operations, 'operations');
@@ -366,7 +367,7 @@ export class Collection<T extends object = Record<string, unknown>> {
     return this.#scope.until(options).with({ dates: this.#scope.settings.dates ?? 'declared' });
   }
 
-  /** An older leader ignores the update mask, so the limits that are not given are filled in with the current ones. */
+  /** An older leader ignores the update mask, so omitted limits are filled in with their current values. */
   async #completeLimits(scope: Scope, limits: object): Promise<object | undefined> {
     if (Object.keys(limits).length === 0) return undefined;
     const present = await unlessMissing(scope.call(method.showCollection, { ...this.#collection, read: LINEARIZABLE }));

@@ -1,7 +1,8 @@
 // A consumer that claims messages in batches, and hands them out one at a time.
 //
-// One call acknowledges the last batch and claims the next. A batch has a deadline: then its acknowledgements are sent, and the
-// messages that the handler has not reached are released. So a slow handler keeps nothing from other consumers.
+// One call acknowledges the previous batch and claims the next. When a batch's deadline passes, its acknowledgements
+// are sent and the messages that the handler has not reached are released. So a slow handler does not withhold messages
+// from other consumers.
 
 import { invalid, refused } from './errors.js';
 import type { ConsumeResponse, Delivery as DeliveryMessage } from './generated/meshstore/v1/mailbox_pb.js';
@@ -10,11 +11,11 @@ import type { Delivery, ReceiveOptions } from './mailbox.js';
 import { BATCH_LIMIT, closable, longPoll, type Claim, type Receiver } from './receiver.js';
 import { abortable, onAbort, throwIfAborted, type Signals } from './waiting.js';
 
-/** The time for a whole batch, unless half its claim time is less. */
+/** The deadline of a batch, capped at half its claim duration. */
 const BATCH_MS = 250;
 
 export interface PrefetchOptions {
-  /** The most messages that are claimed at once, 1 to 1,000. Default: 64. */
+  /** The maximum number of messages claimed at once, 1 to 1,000. Default: 64. */
   prefetch?: number;
 }
 
@@ -25,12 +26,12 @@ export class Consumer implements AsyncIterable<Delivery> {
   readonly #deliveryOf: (fields: DeliveryMessage) => Delivery;
   readonly #closing = new AbortController();
   readonly #handedOut = new WeakSet<Delivery>();
-  /** They stay here until a node has confirmed them, so that a call that fails loses none. Sending one twice is harmless. */
+  /** Acknowledgements are kept until a node confirms them, so a failed call loses none. Resending one is harmless. */
   readonly #acknowledgements = new Set<Claim>();
   #buffer: Delivery[] = [];
-  /** How many messages the next call asks for. */
+  /** How many messages the next call requests. */
   #window = 1;
-  /** How many messages the current batch had; 0 once the window is adjusted to it. */
+  /** The size of the current batch; reset to 0 once `#window` has been adjusted for it. */
   #batchSize = 0;
   /** The deadline of the current batch, relative to `performance.now()`. */
   #dueAt = 0;
@@ -60,7 +61,7 @@ export class Consumer implements AsyncIterable<Delivery> {
     return this.#next(waitMs, stop ? [stop] : []);
   }
 
-  /** One message after the other. The loop ends without an error with the signal, or when consumer or store are closed. */
+  /** Yields messages one at a time. Ends without an error when the signal aborts, or the consumer or store closes. */
   deliveries(options: { signal?: AbortSignal } = {}): AsyncGenerator<Delivery, void> {
     return closable((closed) => this.#loop(options, closed));
   }
@@ -84,7 +85,10 @@ export class Consumer implements AsyncIterable<Delivery> {
     else this.#settleWhenDue();
   }
 
-  /** Ends a wait, sends the acknowledgements, and releases the prefetched messages. If it throws, it can be called again. */
+  /**
+   * Interrupts any pending wait, sends the acknowledgements, and releases the prefetched messages. If it throws, it can
+   * be called again.
+   */
   async close(): Promise<void> {
     this.#closing.abort(refused('the consumer is closed; make another with `consumer`'));
     const { connection } = this.#receiver;
@@ -127,7 +131,7 @@ export class Consumer implements AsyncIterable<Delivery> {
     this.#adjustWindow();
     this.#isReceiving = true;
     try {
-      // Otherwise later messages would pass the released ones.
+      // Wait for the release to finish, or later messages would overtake the released ones.
       await abortable(signals, () => this.#releasing);
       const batch = await longPoll(waitMs, (pollMs) => this.#consume(pollMs, signals));
       this.#buffer = batch.map(this.#deliveryOf);
@@ -166,7 +170,7 @@ export class Consumer implements AsyncIterable<Delivery> {
     this.#timer = undefined;
   }
 
-  /** Ends the batch: releases what is left of it, and sends all acknowledgements. */
+  /** Ends the batch: releases its remaining messages, and sends all acknowledgements. */
   async #settle(): Promise<void> {
     this.#stopTimer();
     this.#dueAt = 0;
@@ -183,7 +187,7 @@ export class Consumer implements AsyncIterable<Delivery> {
 
   #releaseBuffer(): void {
     const claims = this.#buffer.splice(0).map(({ claim }) => claim);
-    // Claims that cannot be released run out, so there is nothing to do about the error.
+    // A claim that cannot be released expires, so the error can be ignored.
     if (claims.length > 0) this.#releasing = this.#receiver.release({ claims }).catch(() => undefined);
   }
 
@@ -196,7 +200,7 @@ export class Consumer implements AsyncIterable<Delivery> {
   #confirm(claims: Claim[], { lost }: ConsumeResponse): void {
     const lostIds = new Set(lost);
     for (const claim of claims) {
-      // Only the first response counts, if two calls have carried the same claim.
+      // If two calls carried the same claim, count it as lost only once.
       if (this.#acknowledgements.delete(claim) && lostIds.has(claim.id)) this.#lost += 1;
     }
   }

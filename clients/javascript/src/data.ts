@@ -1,7 +1,7 @@
 // `meshstore/data`: tables that are declared in TypeScript, and typed statements on them, with SQL semantics.
 //
-// `data/schema` has the tables and their translation to schemas, `data/query` the builders, and `data/run` the calls of
-// collections that a statement becomes.
+// `data/schema` defines tables and translates them to schemas, `data/query` has the statement builders, and `data/run`
+// executes statements as collection calls.
 
 export { database, TransactionRollbackError } from './data/database.js';
 export { avg, count, countDistinct, max, min, sum } from './data/query/aggregates.js';

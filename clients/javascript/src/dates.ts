@@ -1,16 +1,20 @@
-// A `Date` in JSON.
+// Encodes and decodes `Date` values in JSON.
 //
-// It is stored as the plain string that schemas, filters, indexes and other languages expect. Its type is encoded in its JSON
-// representation, which stores keep byte for byte: the first hyphen is escaped, as in "2026\u002D01-31T12:00:00.000000Z". No
-// encoder spells a string like that, so one that only looks like a date stays a string.
+// A date is stored as the plain string that schemas, filters, indexes and other languages expect. Its type is marked in
+// the JSON text, which stores keep byte for byte: the first hyphen is escaped, as in
+// "2026\u002D01-31T12:00:00.000000Z". No encoder writes a string that way, so a string that only looks like a date
+// stays a string.
 //
-// The Python client marks a `datetime` with \u002d, in lower case. That becomes a `Date` only on request, so that a program which
-// writes no `Date` can rely on reading strings.
+// The Python client marks a `datetime` with \u002d, in lower case. That becomes a `Date` only on request, so that an
+// application that writes no `Date` can rely on reading strings.
 
 import type { TypedField } from './generated/meshstore/v1/broker_pb.js';
 
 const HYPHEN = String.raw`\u002D`;
-/** A whole string that is not a member name. A quote that follows no backslash and precedes a digit can only open a string. */
+/**
+ * Matches a marked date that is a whole string and not a member name. A quote that follows no backslash and precedes a
+ * digit can only open a string.
+ */
 const MARKED = /(?<!\\)"\d{4}\\u002D\d\d-\d\dT[\d:.]+Z"(?!\s*:)/g;
 const MARKED_BY_ANY_CLIENT = new RegExp(MARKED, 'gi');
 const RFC_3339 = /^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d:\d\d)(?:\.(\d{1,3})(\d*))?(Z|[+-]\d\d:\d\d)$/i;
@@ -35,7 +39,10 @@ export function parseWithDates(json: string): unknown {
   return parseMarked(json, MARKED);
 }
 
-/** Also converts each `datetime` of Python, and the fields that the schema declares as `datetime`, whoever wrote them. */
+/**
+ * Like `parseWithDates`, but also converts Python's `datetime` values, and all fields that the schema declares as
+ * `datetime`, whichever client wrote them.
+ */
 export function parseWithDeclaredDates(json: string, fields: readonly TypedField[]): unknown {
   const document = parseMarked(json, MARKED_BY_ANY_CLIENT);
   return fields.reduce((value, { path, type }) => (type === 'datetime' ? reviveAt(value, path) : value), document);
@@ -43,7 +50,7 @@ export function parseWithDeclaredDates(json: string, fields: readonly TypedField
 
 function parseMarked(json: string, marked: RegExp): unknown {
   const value: unknown = JSON.parse(json);
-  // The parser does not show escapes. So it reads the text again, with null in the place of each date.
+  // `JSON.parse` does not expose escapes, so the text is parsed a second time with each marked date replaced by null.
   const masked = json.includes('\\u002') ? json.replace(marked, 'null') : json;
   return masked === json ? value : reviveMarked(value, JSON.parse(masked));
 }

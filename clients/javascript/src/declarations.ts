@@ -41,7 +41,7 @@ export interface Declaration extends Abortable {
 }
 
 export interface DocumentIndex {
-  /** Like a sort; or `{ title: 'text', body: 'text' }` for the index that `$text` searches. */
+  /** The fields, written like a sort; or `{ title: 'text', body: 'text' }` for the index that `$text` searches. */
   fields: Sort | Readonly<Record<string, 'text'>>;
   name?: string;
   unique?: boolean;
@@ -138,7 +138,10 @@ export function collectionInfo(stored: v1.Collection, parse: Parse): CollectionI
   };
 }
 
-/** The fields of a text index; `undefined` for another. `{ field: 'text' }` is an ordinary index on the field `text`. */
+/**
+ * The fields of a text index, or `undefined` for any other index. `{ field: 'text' }` is an ordinary index on the field
+ * `text`.
+ */
 function textFields(fields: unknown): string[] | undefined {
   if (!isPlainObject(fields)) return undefined;
   const names = Object.keys(fields);

@@ -108,7 +108,10 @@ export interface ProjectionOptions<P = undefined> extends Abortable {
 }
 
 export interface FindOptions<P = undefined, R extends string = never> extends ProjectionOptions<P> {
-  /** References to follow: a field, or `collection.field` for the documents that refer to these. They appear in `_related`. */
+  /**
+   * References to follow: a field, or `collection.field` for the documents that refer to the results. The related
+   * documents appear in `_related`.
+   */
   related?: readonly R[];
   sort?: Sort;
   /** Default: all. */
@@ -124,7 +127,7 @@ export interface FindAndUpdateOptions<P = undefined> extends ProjectionOptions<P
 }
 
 export interface UpdateOptions extends ChangeOptions {
-  /** Inserts a document if none matches: the values that the filter compares for equality, changed by the update. */
+  /** Inserts a document if none matches, built from the filter's equality conditions with the update applied. */
   upsert?: boolean;
 }
 

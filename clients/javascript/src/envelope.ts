@@ -6,9 +6,11 @@ import type { Envelope as EnvelopeMessage, MailSchema } from './generated/meshst
 import { between, nonEmptyText, nonNegative, object, positive, text, type Check, type Checked } from './input.js';
 import { date } from './results.js';
 
-/** What a message carries besides its content. It stays with the message when that is forwarded. */
+/** A message's metadata. It is preserved when the message is forwarded. */
 export interface Envelope {
-  /** If the sender was in a span, they include its W3C trace context, for OpenTelemetry's `propagation.extract`. */
+  /**
+   * If the sender was in a span, the headers include its W3C trace context, for OpenTelemetry's `propagation.extract`.
+   */
   headers: Record<string, string>;
   /** How often the message was forwarded. */
   hops: number;
@@ -21,27 +23,30 @@ export interface Envelope {
   replyTo?: string;
   correlationId?: string;
   orderingKey?: string;
-  /** Only of a publication. */
+  /** Set only on publications. */
   subject?: string;
 }
 
-/** What can be set at every hop. */
+/** The options that can be set at every hop. */
 export interface HopOptions {
-  /** Up to 64, with 8 KiB in total. On forwarding they replace those with the same names. */
+  /** Up to 64 headers, 8 KiB in total. On forwarding, they replace existing headers with the same names. */
   headers?: Readonly<Record<string, string>>;
-  /** The message is not delivered for so long. */
+  /** Delays delivery by this many milliseconds. */
   delayMs?: number;
 }
 
-/** What the first sender can set. */
+/** The options that the first sender can set. */
 export interface EnvelopeOptions extends HopOptions {
   /** Default: the sender, once the message has a `destination` or is forwarded. */
   origin?: string;
   /** The final receiver. Running engines route by it. */
   destination?: string;
-  /** A message that is forwarded more often arrives as a dead letter. Default: 64 with a `destination`, otherwise none. */
+  /**
+   * A message that exceeds this many hops arrives as a dead letter. Default: 64 with a `destination`, otherwise no
+   * limit.
+   */
   hopLimit?: number;
-  /** The message expires so long after it is sent, wherever it is by then. */
+  /** The message expires this many milliseconds after it is sent, wherever it is by then. */
   ttlMs?: number;
   /** The mailbox to which replies should go. */
   replyTo?: string;

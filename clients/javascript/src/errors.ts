@@ -13,7 +13,7 @@ export interface Duplicate {
   collection: string;
   /** The fields of the unique index, or `_id`. */
   fields: string[];
-  /** The value of each field. Absent if they are very long. */
+  /** The value of each field. Absent if the values are very long. */
   values?: unknown[];
 }
 
@@ -26,7 +26,7 @@ export class MeshstoreError extends Error {
   constructor(message: string, details: Details = {}) {
     super(message);
     this.details = details;
-    // So that `JSON.stringify` writes it.
+    // Make `message` enumerable, so that `JSON.stringify` includes it.
     Object.defineProperty(this, 'message', { enumerable: true });
   }
 
@@ -42,8 +42,8 @@ export class MeshstoreError extends Error {
 
   /**
    * @internal
-   * A program may hold several copies of this package, which share a store: one imported and one required, or one in each bundle.
-   * So the errors of another copy count, too.
+   * An application may load several copies of this package that share a store: one imported and one required, or one
+   * per bundle. So `instanceof` also accepts errors from another copy.
    */
   static override [Symbol.hasInstance](value: unknown): boolean {
     if (Function.prototype[Symbol.hasInstance].call(this, value)) return true;
@@ -167,7 +167,7 @@ export class Aborted extends MeshstoreError {
 
 export const LONGEST_DEADLINE_MS = 300_000;
 
-/** The classes by `ErrorInfo.reason`. All other reasons become `OutcomeUnknown`. */
+/** The error class for each `ErrorInfo.reason`. All other reasons become `OutcomeUnknown`. */
 const CLASSES = new Map<string, typeof MeshstoreError>([
   ['INVALID_ARGUMENT', InvalidArgument],
   ['NOT_FOUND', NotFound],
@@ -190,7 +190,7 @@ const CLASSES = new Map<string, typeof MeshstoreError>([
 /** A minifier renames the classes, so their names are taken from instances. */
 const NAMES = new Map([...CLASSES.values(), OutcomeUnknown, Aborted].map((Class) => [Class, new Class('').name]));
 
-/** Makes the error that a store has sent, from its message and its encoded details by type name. */
+/** Builds the error that a store sent, from its message and its encoded details, given as (type name, bytes). */
 export function fromStatus(message: string, encoded: Iterable<readonly [string, Uint8Array]>): MeshstoreError {
   const details: Record<string, string> = {};
   for (const [type, bytes] of encoded) {
@@ -246,7 +246,7 @@ export function expected<T>(field: T | undefined): T {
   return field;
 }
 
-/** The result of a read, or `undefined` if what it reads does not exist. With `kind`, only such a thing may be missing. */
+/** The result of a read, or `undefined` on `NotFound`. With `kind`, other kinds of `NotFound` are rethrown. */
 export async function unlessMissing<T>(reading: Promise<T>, kind?: string): Promise<T | undefined> {
   try {
     return await reading;

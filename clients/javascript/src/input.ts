@@ -73,7 +73,10 @@ export const nonNegative: Check<number> = between(0, Number.MAX_SAFE_INTEGER);
 
 export const uint32: Check<number> = between(0, 2 ** 32 - 1);
 
-/** A limit or a duration. 0 is refused: on the wire it means none, which is not what a caller who has computed it wants. */
+/**
+ * A limit or a duration. 0 is rejected: on the wire it means "none", which is not what a caller that computed 0
+ * intends.
+ */
 export const positive: Check<bigint> = (value, argument) =>
   BigInt(between(1, Number.MAX_SAFE_INTEGER)(value, argument));
 
@@ -93,10 +96,10 @@ export const callback: Check<unknown> = (value, argument) => {
   return value;
 };
 
-/** Leaves the check to the function that gets the value next. */
+/** Accepts any value; the function that receives it validates it. */
 export const unchecked: Check<unknown> = (value) => value;
 
-/** Takes one of the keys of the table, and returns its value. */
+/** Accepts a key of `table`, and returns the value for that key. */
 export function oneOf<T>(table: Readonly<Record<string, T>>): Check<T> {
   return (value, argument) => {
     if (typeof value === 'string' && Object.hasOwn(table, value)) return table[value] as T;

@@ -1,7 +1,7 @@
-// Loads what must not be bundled: the native module, and optional packages. For Node.js.
+// Loads modules that must not be bundled: the native module and optional packages. Node.js only.
 //
-// Bundlers follow every `import`, `require` and `createRequire` that they recognise, and fail if the target is missing or is not
-// JavaScript. They also move this code away from its package. So the files are looked up when the program runs.
+// Bundlers follow every `import`, `require` and `createRequire` that they recognise, and fail if the target is missing
+// or is not JavaScript. They also move this code away from its package. So the files are resolved at run time.
 
 import Module from 'node:module';
 import { dirname, join } from 'node:path';

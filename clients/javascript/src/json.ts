@@ -25,7 +25,7 @@ export class JsonText {
     return true;
   }
 
-  /** @internal Like errors, texts from another copy of this package count, too. */
+  /** @internal As with errors, `instanceof` also accepts instances from another copy of this package. */
   static [Symbol.hasInstance](value: unknown): boolean {
     if (this !== JsonText) return Function.prototype[Symbol.hasInstance].call(this, value);
     return typeof value === 'object' && value !== null && BRAND in value;
@@ -38,10 +38,13 @@ export class JsonText {
  */
 export const json: Check<string> = (value, argument) => encode(value, argument, 'data');
 
-/** Like `json`, for what must be an object. */
+/** Like `json`, but the value must be an object. */
 export const jsonObject: Check<string> = (value, argument) => json(anObject(value, argument), argument);
 
-/** A filter in MongoDB's notation. It may hold a `RegExp`, but no `undefined`: without that member it would select more. */
+/**
+ * A filter in MongoDB's notation. It may hold a `RegExp`, but no `undefined`: dropping that member would make the
+ * filter match more documents.
+ */
 export const filterJson: Check<string> = (value, argument) => {
   if (value === undefined) throw invalid(argument, 'must be given; {} selects all documents');
   return encode(anObject(value, argument), argument, 'query');
@@ -53,13 +56,13 @@ export const expressionJson: Check<string> = (value, argument) => encode(anObjec
 /** An update in MongoDB's notation: data, except that `$pull` holds filters. */
 export const updateJson: Check<string> = (value, argument) => encode(anObject(value, argument), argument, 'update');
 
-/** A query is a filter whose dates are compared by time. */
+/** What is being encoded. A `query` is a `filter` whose dates are compared as points in time. */
 type Notation = 'data' | 'filter' | 'query' | 'update';
 
 /** The state of a walk through a value. */
 interface Walk {
   parents: object[];
-  /** Whether `JSON.stringify` can write all that was seen. It is several times as fast as `stringify`. */
+  /** Whether `JSON.stringify`, which is several times faster than `stringify`, can write everything visited so far. */
   isPlain: boolean;
 }
 

@@ -19,7 +19,7 @@ const BATCH = 1_000;
 const LONGEST_TTL_MS = 3_650 * 86_400_000;
 
 export class KeyvMeshstore implements KeyvStoreAdapter {
-  /** keyv offers `iterator` only for the dialects on a list of its own, and uses the name for nothing else. */
+  /** keyv offers `iterator` only for a fixed list of dialects, and uses the dialect for nothing else. */
   readonly opts = { dialect: 'etcd' };
   /**
    * The keyv namespace, set by keyv.
@@ -106,7 +106,7 @@ export class KeyvMeshstore implements KeyvStoreAdapter {
       namespace === this.namespace || this.#earlierNamespaces.has(namespace);
     const keyNamespace = [...key.matchAll(/:/g)].map(({ index }) => key.slice(0, index)).findLast(isKnown);
     if (keyNamespace && !keyNamespace.includes(':')) return key;
-    // A key without a prefix does not say which Keyv it comes from. The first namespace is the one that never changes.
+    // An unprefixed key does not identify its Keyv instance. Use the first namespace, since that never changes.
     const [first] = this.#earlierNamespaces.size > 0 ? this.#earlierNamespaces : [this.namespace];
     const namespace = keyNamespace ?? first;
     return namespace ? ownPrefix(namespace) + key : key;

@@ -26,7 +26,7 @@ type Stopwatch = () => number;
 export class Lease {
   readonly id: bigint;
   readonly ttlMs: number;
-  /** Without the signal and the fence of whoever asked for the lease, which must not stop its renewal or release. */
+  /** Omits the signal and fence of the caller that requested the lease; they must not block renewal or release. */
   readonly #scope: Scope;
   readonly #ended = new AbortController();
   #sinceRenewalMs: Stopwatch;
@@ -70,7 +70,7 @@ export class Lease {
     if (!scope.connection.isClosed) await unlessMissing(scope.call(method.revoke, { id: this.id }));
   }
 
-  /** @internal A lease that cannot be released expires, so there is nothing to do about the error. */
+  /** @internal A lease that cannot be released expires, so the error can be ignored. */
   releaseQuietly(): Promise<void> {
     return this.release().catch(() => undefined);
   }

@@ -22,7 +22,9 @@ const { method } = Service;
 export interface LockOptions {
   /** If the holder dies, the lock is released after this time. Minimum: 1,000; default: 10,000. */
   ttlMs?: number;
-  /** What `holder` shows to others, such as the address of an elected leader. A string is stored in UTF-8. */
+  /**
+   * A value that others can read with `holder`, such as the address of an elected leader. A string is stored in UTF-8.
+   */
   value?: Uint8Array | string;
 }
 
@@ -51,7 +53,7 @@ export interface Holder {
   since: Date;
 }
 
-/** The last waiter of each store for each lock. */
+/** The tail of the local waiter queue, per store and lock name. */
 const LAST_WAITERS = new WeakMap<Connection, Map<string, Promise<unknown>>>();
 
 /**
@@ -150,7 +152,7 @@ export class Lock {
     }
   }
 
-  /** Asks for the lock with a new lease, for as long as that lives. */
+  /** Requests the lock under a new lease, and keeps waiting as long as that lease is alive. */
   async #request(scope: Scope, { onlyIfFree }: { onlyIfFree: boolean }): Promise<HeldLock | undefined> {
     const lease = await Lease.grant(scope, this.#ttlMs);
     const request = { name: this.name, lease: lease.id, value: this.#value, onlyIfFree };

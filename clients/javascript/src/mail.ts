@@ -1,4 +1,4 @@
-// Outgoing mail: messages and publications, the call that sends them, and what became of them.
+// Outgoing mail: messages and publications, the call that sends them, and their results.
 
 import type { MessageInitShape } from '@bufbuild/protobuf';
 
@@ -13,7 +13,7 @@ const { method } = Service;
 export interface SendOptions extends EnvelopeOptions {
   /** If this sender has used the key for this receiver within the mailbox's `dedupWindowMs`, the message is dropped. */
   dedupKey?: string;
-  /** Replaces the message with this id. Without it the store chooses one. */
+  /** Replaces any existing message with this id. Default: the store generates an id. */
   id?: string;
 }
 
@@ -37,15 +37,15 @@ export interface Publication extends PublishOptions {
   content: Uint8Array | string;
 }
 
-/** What became of an outgoing message. */
+/** The result of sending a message. */
 export interface Sent {
-  /** Of a duplicate, the id of the first message. */
+  /** The message's id. For a duplicate, the id of the original message. */
   id: string;
   duplicate: boolean;
   revision: bigint;
 }
 
-/** What became of a publication. The ids of its copies begin with `id`. */
+/** The result of a publication. The ids of the subscribers' copies begin with `id`. */
 export interface Published extends Sent {
   /** How many subscribers got it. */
   subscribers: number;
@@ -62,14 +62,14 @@ interface MailTransaction {
   mail: Mail[];
 }
 
-/** What became of a `Mail`. Only Commit reports subscribers. */
+/** The result of sending a `Mail`. Only the Commit RPC reports subscribers. */
 type Receipt = Pick<MailReceipt, 'id' | 'duplicate'> & Partial<Pick<MailReceipt, 'subscribers' | 'missed'>>;
 
 export const FORWARD = { ...HOP, dedupKey: text, id: text };
 export const SEND = { ...ENVELOPE, dedupKey: text, id: text };
 export const PUBLISH = { ...ENVELOPE, dedupKey: text };
 
-/** Plain messages go by Send or Ack, which older nodes know too. */
+/** Commits a mail transaction. Plain messages use the Send or Ack RPC, which older nodes also support. */
 export async function commit(
   transaction: MailTransaction,
   scope: Scope,

@@ -78,7 +78,7 @@ export interface Message {
   id: string;
   from: string;
   to: string;
-  /** Absent if it has more than 1 MiB, which this package can pass on, but neither sends nor reads. */
+  /** Absent if the content exceeds 1 MiB. This package can forward such a message, but not send or read one. */
   content?: Uint8Array;
   /** In whatever unit the sender uses; milliseconds since 1970 if the store has set it. */
   timestamp: bigint;
@@ -102,7 +102,7 @@ export interface Acknowledged {
 }
 
 export interface MailboxOptions {
-  /** How long claims last. Default: as the mailbox's settings say. */
+  /** How long claims last. Default: the mailbox's `claimMs` setting. */
   claimMs?: number;
 }
 
@@ -112,7 +112,7 @@ export interface ConsumerOptions extends MailboxOptions {
 }
 
 export interface ReceiveOptions {
-  /** How long to wait for a message. Default: for as long as there is none. */
+  /** How long to wait for a message. Default: waits indefinitely. */
   waitMs?: number;
   /**
    * Ends the wait: the call throws the signal's reason.
@@ -126,23 +126,23 @@ export interface ReceiveOptions {
 export interface AckOptions extends Abortable {
   /** Messages that are sent in the same transaction. */
   send?: readonly OutgoingMessage[];
-  /** Those of the acknowledged messages that are passed on, after `send`. */
+  /** Acknowledged messages to forward in the same transaction, after `send`. */
   relay?: readonly Relay[];
   /** Publications that are made in the same transaction, after `relay`. */
   publish?: readonly Publication[];
 }
 
 export interface NackOptions extends Abortable {
-  /** The messages are not delivered for so long. Later ones pass them. */
+  /** Delays redelivery by this many milliseconds. Later messages overtake the delayed ones. */
   delayMs?: number;
-  /** Is shown with those that become dead letters. */
+  /** The reason shown for messages that become dead letters. */
   reason?: string;
 }
 
 export interface SubscribeOptions extends Abortable {
-  /** The subscription ends when this lease does. Without it, it is durable. */
+  /** The subscription ends when this lease does. Without a lease, the subscription is durable. */
   lease?: Lease | bigint;
-  /** The mailbox misses publications while it has so many messages. Default: 100,000. */
+  /** The mailbox misses publications while it holds at least this many messages. Default: 100,000. */
   maxPending?: number;
 }
 
@@ -151,7 +151,7 @@ export interface Subscription {
   subject: string;
   /** The id of the lease with which it ends. Absent if it is durable. */
   lease?: bigint;
-  /** Absent: 100,000. */
+  /** If absent, the default of 100,000 applies. */
   maxPending?: number;
 }
 
@@ -165,23 +165,23 @@ export interface DeadLetter {
 
 /** An absent setting means no limit, or the default. */
 export interface MailboxSettings {
-  /** The mailbox is full with so many messages, dead letters included. */
+  /** The maximum number of messages, including dead letters. */
   maxMessages?: number;
   /** Default: `dropOldest`. */
   whenFull?: 'dropOldest' | 'refuse';
-  /** Messages are deleted so long after their arrival. */
+  /** Messages are deleted this many milliseconds after they arrive. */
   maxAgeMs?: number;
-  /** A message that was delivered so often, and not acknowledged, becomes a dead letter. */
+  /** A message becomes a dead letter after this many unacknowledged deliveries. */
   maxDeliveries?: number;
   /** How long a claim lasts unless the consumer says otherwise. Default: 30,000. */
   claimMs?: number;
-  /** How long a `dedupKey` holds. Default: 120,000. */
+  /** How long a `dedupKey` is remembered. Default: 120,000. */
   dedupWindowMs?: number;
 }
 
 export interface MailboxStatus {
   mailbox: string;
-  /** All but the dead letters: the sum of `ready`, `claimed` and `delayed`. */
+  /** The number of messages, excluding dead letters: the sum of `ready`, `claimed` and `delayed`. */
   depth: number;
   ready: number;
   claimed: number;
@@ -189,7 +189,7 @@ export interface MailboxStatus {
   deadLetters: number;
   /** How long ago the oldest ready or claimed message arrived; 0 if there is none. */
   oldestAgeMs: number;
-  /** Those of the `delayed` messages that wait for an earlier one with their ordering key. */
+  /** How many of the `delayed` messages are waiting for an earlier message with the same ordering key. */
   blocked: number;
   discarded: DiscardedMail;
 }
@@ -241,13 +241,13 @@ export class Mailboxes {
     });
   }
 
-  /** Replaces the settings of all mailboxes that have none of their own, and returns the revision. */
+  /** Replaces the default settings, used by mailboxes that have none of their own. Returns the revision. */
   async configure(settings: MailboxSettings, options: Abortable = {}): Promise<bigint> {
     const request = { settings: members(settings, SETTINGS) };
     return (await this.#scope.until(options).call(method.configure, request)).revision;
   }
 
-  /** The settings of all mailboxes that have none of their own. */
+  /** The default settings, used by mailboxes that have none of their own. */
   async settings(options: Abortable = {}): Promise<MailboxSettings> {
     return settingsOf(expected((await this.#scope.until(options).call(method.show, {})).settings));
   }
@@ -257,7 +257,7 @@ export class Mailboxes {
     return resultsOf(() => subscriptionPages(this.#scope.until(options)));
   }
 
-  /** The messages to a receiver, from a sender, or both, as they arrive and go. A watch claims nothing. */
+  /** Watches the messages to a receiver, from a sender, or both, as they arrive and are removed. Claims nothing. */
   watch(options: WatchMessagesOptions): Watch<Message> {
     const { to, from, ...start } = members(options, { ...WATCH, to: nonEmptyText, from: nonEmptyText });
     if (to === undefined && from === undefined) throw invalid('to', 'must be given, unless from is');
@@ -290,7 +290,10 @@ export class Mailbox implements AsyncIterable<Delivery> {
     this.#receiver = new Receiver(scope, this.name, members(options, { claimMs: positive, lease }));
   }
 
-  /** Sends a message from this mailbox's owner to another. Throws `QuotaExceeded` if that is full and refuses senders. */
+  /**
+   * Sends a message from this mailbox's owner to another mailbox. Throws `QuotaExceeded` if the target is full and
+   * refuses senders.
+   */
   async send(to: string, content: Uint8Array | string, options: SendOptions & Abortable = {}): Promise<Sent> {
     const { scope, ...checked } = this.#scope.forCall(options, SEND);
     const mail = mailOf(this.name, nonEmptyText(to, 'to'), bytes(content, 'content'), checked);
@@ -304,14 +307,15 @@ export class Mailbox implements AsyncIterable<Delivery> {
   }
 
   /**
-   * Sends a request from this mailbox's owner, and waits for the reply. It is sent once, even if the leader changes. This mailbox
-   * needs no consumer.
+   * Sends a request from this mailbox's owner, and waits for the reply. The request is sent once, even if the leader
+   * changes. This mailbox needs no consumer.
    *
-   * Throws `NotFound` of the kind `consumer` if nobody serves `to`, `Refused` if the handler has failed, and `DeadlineExceeded`.
-   * Unless that has `mayHaveApplied`, the request was withdrawn, and no reply to it has succeeded or will.
+   * Throws `NotFound` of the kind `consumer` if nobody serves `to`, `Refused` if the handler has failed, and
+   * `DeadlineExceeded` on timeout. Unless that error has `mayHaveApplied`, the request was withdrawn, and no reply to
+   * it has succeeded or will.
    *
-   * With `mayHaveApplied`, or after an aborted signal, the request can be handled until it expires. The same holds after the
-   * store is closed, which makes this call throw `OutcomeUnknown`.
+   * With `mayHaveApplied`, or after an aborted signal, the request may still be handled until it expires. The same
+   * holds after the store is closed, which makes this call throw `OutcomeUnknown`.
    */
   async request(to: string, content: Uint8Array | string, options: RequestOptions = {}): Promise<Reply> {
     const { scope, timeoutMs } = this.#scope.forCall(options, REQUEST);
@@ -319,7 +323,9 @@ export class Mailbox implements AsyncIterable<Delivery> {
     return sendRequest(request, scope, timeoutMs);
   }
 
-  /** Gives a message to each mailbox that subscribes to the subject. With `transactionId`, that happens at the commit. */
+  /**
+   * Publishes a message to every mailbox that subscribes to the subject. With `transactionId`, it does so on commit.
+   */
   async publish(
     subject: string,
     content: Uint8Array | string,
@@ -355,14 +361,15 @@ export class Mailbox implements AsyncIterable<Delivery> {
   }
 
   /**
-   * Hands each message to a handler, through any outage, until the signal is aborted or the store is closed. A handler that returns
-   * has acknowledged its message, unless it has settled it. If it throws, the message is retried, and finally becomes a dead letter.
+   * Passes each message to a handler, riding out outages, until the signal is aborted or the store is closed. When the
+   * handler returns, its message is acknowledged, unless the handler has already settled it. If the handler throws, the
+   * message is retried, and eventually becomes a dead letter.
    *
-   * Throws `InvalidArgument`, `Unauthenticated` or `PermissionDenied` at the start, and `LockLost` or `NotFound` if the mailbox has
-   * a lock or a lease, and that has ended.
+   * Throws `InvalidArgument`, `Unauthenticated` or `PermissionDenied` at the start, and `LockLost` or `NotFound` if the
+   * mailbox uses a lock or a lease that has ended.
    *
-   * Later credential or permission errors only degrade the run. It is also degraded while all handlers are still running after
-   * their timeout. A handler's errors go to `console.warn`.
+   * Later credential or permission errors only degrade the run. The run is also degraded while all handlers are still
+   * running after their timeout. A handler's errors go to `console.warn`.
    */
   async run(handler: Handler, options: RunOptions = {}): Promise<void> {
     callback(handler, 'handler');
@@ -389,7 +396,7 @@ export class Mailbox implements AsyncIterable<Delivery> {
     return this.#receive(maxMessages, waitMs, stop ? [stop] : []);
   }
 
-  /** Claims one message after the other. The loop ends without an error with the signal, or when the store is closed. */
+  /** Claims messages one at a time. The loop ends without an error when the signal aborts or the store closes. */
   deliveries(options: { signal?: AbortSignal } = {}): AsyncGenerator<Delivery, void> {
     return closable((closed) => this.#loop(options, closed));
   }
@@ -442,7 +449,7 @@ export class Mailbox implements AsyncIterable<Delivery> {
     return (await settle(deliveries, scope.call(method.nack, request))).revision;
   }
 
-  /** Lets claims last for `claimMs` from now; without it, as long as a new claim would. Returns the revision. */
+  /** Extends claims to `claimMs` from now (default: the duration of a new claim). Returns the revision. */
   async extend(deliveries: readonly Delivery[], options: MailboxOptions & Abortable = {}): Promise<bigint> {
     const { scope, claimMs = this.#receiver.terms.claimMs } = this.#traced(deliveries).forCall(options, {
       claimMs: positive,
@@ -477,7 +484,7 @@ export class Mailbox implements AsyncIterable<Delivery> {
   /** Puts all dead letters back, in as many transactions as that takes, and returns their number. */
   async redriveAll(options: Abortable = {}): Promise<number> {
     const scope = this.#scope.until(options);
-    // Consumers may reject them again at once, so this cannot go on until none is left.
+    // Stop at the current count: consumers may reject the messages again at once, so the loop might never end.
     const { status } = await scope.call(method.show, { mailbox: this.name, read: LINEARIZABLE });
     const { deadLetters } = expected(status);
     let total = 0;
@@ -512,7 +519,7 @@ export class Mailbox implements AsyncIterable<Delivery> {
     return (await this.#scope.until(options).call(method.configure, request)).revision;
   }
 
-  /** The settings that apply: the mailbox's own, or else those of all mailboxes. */
+  /** The effective settings: the mailbox's own, or else the defaults. */
   async settings(options: Abortable = {}): Promise<MailboxSettings> {
     return settingsOf(expected((await this.#scope.until(options).call(method.show, { mailbox: this.name })).settings));
   }
@@ -548,7 +555,7 @@ export class Mailbox implements AsyncIterable<Delivery> {
     return { mailbox: this.name, claims: listOf(checkDelivery)(deliveries, 'deliveries').map(({ claim }) => claim) };
   }
 
-  /** The scope of a call for these deliveries. A call for a single one belongs to its trace. */
+  /** The scope of a call for these deliveries. A call for a single delivery joins that message's trace. */
   #traced(deliveries: unknown): Scope {
     const [only, ...others] = listOf(checkDelivery)(deliveries, 'deliveries');
     return only && others.length === 0 ? withinTrace(this.#scope, only) : this.#scope;
@@ -563,9 +570,9 @@ export class Mailbox implements AsyncIterable<Delivery> {
 export class Delivery {
   readonly message: Message;
   readonly envelope: Envelope;
-  /** How often the message was delivered, with this time: 1 at first. */
+  /** How often the message has been delivered, including this delivery: 1 the first time. */
   readonly deliveryCount: number;
-  /** For how long the claim lasted when the message was received. */
+  /** The duration of the claim at the time the message was received. */
   readonly claimMs: number;
   /** @internal */
   readonly claim: Claim;
@@ -642,7 +649,7 @@ export class Delivery {
     return this.#mailbox.reject([this], reason, options);
   }
 
-  /** Lets the claim last for `claimMs` from now; without it, as long as a new claim would. */
+  /** Extends the claim to `claimMs` from now (default: the duration of a new claim). */
   extend(options: MailboxOptions & Abortable = {}): Promise<bigint> {
     return this.#mailbox.extend([this], options);
   }
@@ -691,7 +698,7 @@ function relayedMail(from: string, given: unknown, item: string): Mail {
   return { ...mail, forwards: required(delivery, `${item}.delivery`).claim.id };
 }
 
-/** Without `mailbox`, those of all mailboxes. */
+/** Pages through the subscriptions of `mailbox`, or of all mailboxes if it is omitted. */
 function subscriptionPages(scope: Scope, mailbox?: string): AsyncIterable<Subscription[]> {
   return pages(async (page) => {
     const { subscriptions, nextCursor } = await scope.call(method.listSubscriptions, { mailbox, page });

@@ -114,7 +114,7 @@ export interface Config {
   readonly options: Readonly<Record<string, unknown>>;
 }
 
-/** Errors about an address quote it, so it must not hold a secret. */
+/** Validates an address. Error messages quote addresses, so they must not contain credentials. */
 const address: Check<string> = (value, argument) => {
   const given = nonEmptyText(value, argument);
   if (/@|token=/i.test(given)) throw invalid(argument, 'must not contain credentials; use the option token');
@@ -134,7 +134,7 @@ function tls(part: Check<string>): Check<TlsFiles> {
   };
 }
 
-/** A token is usually read from a file, which ends with a line break. */
+/** Trims the token, since it is usually read from a file that ends with a line break. */
 const token: Check<string> = (value, argument) => headerValue(nonEmptyText(value, argument).trim(), argument);
 
 const callable: Check<(...parameters: unknown[]) => unknown> = (value, argument) => {
@@ -147,7 +147,7 @@ const getToken: Check<NonNullable<ClusterOptions['getToken']>> = (value, argumen
   return async (request) => token(await get(request), `${argument}()`);
 };
 
-/** As the standard demands, a header that is not valid is left out. It does not fail the call. */
+/** As the W3C standard requires, an invalid header is dropped and does not fail the call. */
 function traceHeader(valid: RegExp): Check<() => string | undefined> {
   return (value, argument) => {
     const get = callable(value, argument);
@@ -159,7 +159,7 @@ function traceHeader(valid: RegExp): Check<() => string | undefined> {
 }
 
 const traceparent = traceHeader(/^[-0-9a-f]+$/);
-/** The whole entries within the first 512 characters, which is as much as the standard asks to pass on. */
+/** Keeps the complete entries within the first 512 characters, as much as the W3C standard asks to propagate. */
 const tracestate = traceHeader(/^[\t -~]{1,512}(?=,|$)/);
 
 const deadlineMs = between(1, LONGEST_DEADLINE_MS);
@@ -203,7 +203,7 @@ function onDisk(backend: 'file' | 'sqlite'): (given: unknown) => Options {
   };
 }
 
-/** It becomes part of SQL statements, and PostgreSQL truncates long names. */
+/** Restricts the name, because it becomes part of SQL statements and PostgreSQL truncates long names. */
 const storeName: Check<string> = (value, argument) => {
   const name = nonEmptyText(value, argument);
   if (!/^[\w-]{1,48}$/.test(name)) throw invalid(argument, 'must have at most 48 of the characters A-Z a-z 0-9 _ -');

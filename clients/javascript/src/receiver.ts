@@ -1,7 +1,7 @@
-// The calls that claim messages, and how they end without stranding any.
+// The calls that claim messages, and their cancellation, which must not leave messages claimed.
 //
-// Each call has a random id, which its retries share. If the caller stops waiting, or the outcome is unknown, Release with that id
-// ends the call on the node, and gives back what it has claimed.
+// Each call has a random id, which its retries share. If the caller stops waiting, or the outcome is unknown, a Release
+// with that id ends the call on the node, and releases any messages that it claimed.
 
 import { create } from '@bufbuild/protobuf';
 
@@ -17,10 +17,10 @@ import type { Signals } from './waiting.js';
 
 const { method } = Service;
 
-/** The most messages or claims in one call. */
+/** The maximum number of messages or claims in one call. */
 export const BATCH_LIMIT = 1_000;
 
-/** The longest time that one request waits. It is below the timeout of a first attempt with the default deadline. */
+/** The maximum duration of one long poll. It is below the first attempt's timeout under the default deadline. */
 export const POLL_MS = 1_500;
 
 export interface Claim {
@@ -70,7 +70,7 @@ export class Receiver {
     return this.connection.backend.call(method.consume, request, undefined, { fence: this.#scope.settings.fence });
   }
 
-  /** Gives messages back without counting their delivery. It also works while the store is closing. */
+  /** Releases messages without counting a delivery. It also works while the store is closing. */
   async release(what: { claims: Claim[] } | { requestId: bigint }): Promise<void> {
     const request = create(method.release.input, { mailbox: this.#mailbox, ...what });
     await this.connection.backend.call(method.release, request);
@@ -95,7 +95,10 @@ export class Receiver {
     }
   }
 
-  /** For a response that came after all: the cancellation has overtaken its request, or the node is too old to know Release. */
+  /**
+   * Releases the messages of a response that arrived despite cancellation, because the cancellation overtook the
+   * request or the node is too old to support Release.
+   */
   async #giveBack(deliveries: DeliveryMessage[]): Promise<void> {
     if (deliveries.length === 0) return;
     const claims = deliveries.map(({ message, token }) => ({ id: message?.id ?? '', token }));
@@ -108,7 +111,7 @@ export class Receiver {
   }
 }
 
-/** Repeats `poll`, with the time that it may wait, until it returns something or `waitMs` is over. */
+/** Calls `poll` repeatedly, passing the time that it may wait, until it returns items or `waitMs` has elapsed. */
 export async function longPoll<T>(waitMs: number, poll: (waitMs: number) => Promise<T[]>): Promise<T[]> {
   const endAt = performance.now() + waitMs;
   let leftMs = waitMs;
@@ -120,8 +123,8 @@ export async function longPoll<T>(waitMs: number, poll: (waitMs: number) => Prom
 }
 
 /**
- * Starts a generator with a signal that is aborted when its caller closes it. By itself `return` would queue behind a pending
- * `next`, which would then claim a message for nobody.
+ * Starts a generator with a signal that aborts when the caller closes the generator. Otherwise `return` would queue
+ * behind a pending `next`, which would then claim a message that nobody consumes.
  */
 export function closable<T>(start: (closed: AbortSignal) => AsyncGenerator<T, void>): AsyncGenerator<T, void> {
   const closing = new AbortController();

@@ -1,8 +1,8 @@
-// Requests: messages whose sender waits for the reply.
+// Request-reply: messages whose sender waits for the reply.
 //
-// All calls for a request have its id, so it is sent once. Each tells the node how much time is left, but a backend repeats a call
-// unchanged: after an outage the node may count from too late a start. So when the caller's time is over, a last call with no time
-// left withdraws the request, or finds its reply.
+// All calls for a request carry its id, so it is sent only once. Each call tells the node the remaining time, but a
+// backend retries a call unchanged, so after an outage the node's timeout may start too late. Therefore, when the
+// caller's timeout expires, a final call with no time left either withdraws the request or finds its reply.
 
 import { DeadlineExceeded, isFull, isRetryable, OutcomeUnknown, refused } from './errors.js';
 import {
@@ -17,7 +17,7 @@ import { backoffMs, sleep } from './waiting.js';
 
 const { method } = Service;
 
-/** The header of a reply with the error of the handler. */
+/** The reply header that carries the handler's error. */
 export const ERROR_HEADER = 'meshstore-error';
 
 const REPLY_ADDRESS = /^_reply\/[\da-f]{32}$/;
@@ -31,7 +31,7 @@ export interface RequestOptions extends Abortable {
 }
 
 export interface ReplyOptions extends Abortable {
-  /** Up to 64, with 8 KiB in total. */
+  /** Up to 64 headers, 8 KiB in total. */
   headers?: Readonly<Record<string, string>>;
 }
 
@@ -50,7 +50,7 @@ interface Request {
 
 export const REQUEST = { timeoutMs: between(1, 300_000) };
 
-/** Whether a sender waits at this address in `sendRequest`. */
+/** Whether this is a reply address, of the kind at which `sendRequest` waits. */
 export function isReplyAddress(address: string): boolean {
   return REPLY_ADDRESS.test(address);
 }

@@ -22,12 +22,12 @@ import {
 } from './input.js';
 import { filterJson, json, jsonObject, updateJson, JsonText } from './json.js';
 
-/** The store refuses filters that are half as deep. This bound only stops cyclic ones. */
+/** This bound only stops cyclic filters; the store already rejects filters that are half as deep. */
 const FILTER_DEPTH = 32;
 /** A filter with one of these members is a tree of conditions. */
 const TREE_MEMBERS = ['field', 'operator', 'and', 'or', 'not'];
 
-/** For a read on which a write depends, whatever the client's read mode is. */
+/** Forces a linearizable read, whatever the client's read mode. Used for reads that a write depends on. */
 export const LINEARIZABLE = { mode: { case: 'linearizable', value: true } } as const;
 
 /** How a request names a collection. */

@@ -50,7 +50,7 @@ export class Scope {
     return scope.with(settings);
   }
 
-  /** Checks the options of a call. Every call takes a `signal` besides those of `checks`: it becomes part of `scope`. */
+  /** Validates the options of a call. Every call also accepts a `signal`, which is added to the returned `scope`. */
   forCall<Checks extends Record<string, Check<unknown>>>(
     options: unknown,
     checks: Checks,

@@ -1,4 +1,4 @@
-// Lets `JSON.stringify` write results. By itself it throws at a `bigint`, and writes a `Map` as `{}`.
+// Makes results work with `JSON.stringify`, which otherwise throws on a `bigint` and writes a `Map` as `{}`.
 
 const TO_JSON: PropertyDescriptor = { value: toJSON, configurable: true, writable: true };
 

@@ -10,7 +10,7 @@ export class Snapshot {
   readonly #keep: boolean;
   #revision: bigint | undefined;
 
-  /** `keep`: whether the store keeps the revision beyond its next flush. That may displace the cursor of another client. */
+  /** `keep`: whether the store keeps the revision beyond its next flush. That may evict another client's cursor. */
   constructor({ keep }: { keep: boolean }) {
     this.#keep = keep;
   }

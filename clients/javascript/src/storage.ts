@@ -103,7 +103,7 @@ export class Storage {
     return new Collections(this.#scope, this.#service);
   }
 
-  /** @internal A handle for reads, which all show the revision of the first. */
+  /** @internal A handle whose reads all see the same revision: that of the first read. */
   atOneRevision(options: { keep: boolean }): Storage {
     return new Storage(
       this.#scope.connection.backend,
@@ -148,7 +148,10 @@ export class Storage {
     return new Mailboxes(this.#scope);
   }
 
-  /** Ends watches and waits, releases locks and leases, lets other calls finish, and closes files or the session. */
+  /**
+   * Ends watches and pending waits, releases locks and leases, lets other calls finish, and closes files or the
+   * session.
+   */
   close(): Promise<void> {
     return this.#scope.connection.close();
   }
@@ -375,7 +378,10 @@ export class Storage {
     return this.#writeResult(options, async () => write(...this.#splitOptions<unknown, Rest>(options)));
   }
 
-  /** Also used by calls that take no `transactionId`: if one is passed anyway, the call fails, and that must block the commit. */
+  /**
+   * Runs a write and wraps its result. A `transactionId` passed to a call that accepts none makes the call fail, and
+   * that failure must block the commit too.
+   */
   #writeResult<Result>(options: object | null, write: () => Promise<Result>): Promise<Answer<Result>> {
     const transactionId = (options as CallOptions | null)?.transactionId;
     return answer(this.#scope, () => this.#scope.connection.writes.trackStrictly(transactionId, write), {}, options);

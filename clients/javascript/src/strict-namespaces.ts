@@ -1,7 +1,8 @@
 // The option `strictNamespaces`: a missing namespace is `NotFound` instead of empty.
 //
-// Backends do not know the option. A call that has found nothing, and so has changed nothing, is followed by `ShowNamespace`, whose
-// error replaces its result. Only `CreateIndex` is checked in advance, since it would create the namespace.
+// Backends are unaware of the option. A call that found nothing, and so changed nothing, is followed by
+// `ShowNamespace`; if that fails, its error replaces the call's result. Only `CreateIndex` is checked in advance, since
+// it would create the namespace.
 
 import type { DescMessage, DescMethodUnary, MessageInitShape, MessageShape } from '@bufbuild/protobuf';
 
@@ -12,7 +13,9 @@ import { LINEARIZABLE } from './requests.js';
 
 type Methods = typeof Storage.method;
 
-/** The calls that are checked afterwards, and whether a missing namespace would explain their response. */
+/**
+ * The calls that are checked afterwards, each with a test of whether a missing namespace would explain its response.
+ */
 const IS_EMPTY: { [Name in keyof Methods]?: (response: MessageShape<Methods[Name]['output']>) => boolean } = {
   get: () => false,
   getMetadata: () => false,
@@ -41,7 +44,7 @@ export async function callStrictly<I extends DescMessage, O extends DescMessage>
   const fields = request as { namespace?: string; name?: string; cursor?: string };
   const namespace = fields.namespace ?? fields.name ?? 'default';
   const call = (): Promise<MessageShape<O>> => connection.call(method, request, context);
-  // Later pages show the revision of the first, at which the namespace existed.
+  // Later pages need no check: they are read at the first page's revision, at which the namespace existed.
   if (method.parent !== Storage || namespace === 'default' || fields.cursor) return call();
 
   const name = method.localName as keyof Methods;
@@ -65,11 +68,11 @@ async function requireNamespace(
   checked: DescMethodUnary,
   { transactionId, signals }: CallContext,
 ): Promise<void> {
-  // `close` lets the calls in progress finish, but refuses a further one.
+  // Skip the check: `close` lets calls in progress finish, but would reject this additional one.
   if (connection.isClosed) return;
   if (transactionId !== undefined && connection.writes.namespacesOf(transactionId).has(name)) return;
   const request = { name, read: isWrite(checked) ? LINEARIZABLE : undefined };
-  // Stores in this process refuse this call in a transaction.
+  // Embedded stores reject `ShowNamespace` in a transaction.
   const context = connection.backend.name === 'cluster' ? { transactionId, signals } : { signals };
   await connection.call(Storage.method.showNamespace, request, context);
 }

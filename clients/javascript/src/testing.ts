@@ -8,7 +8,7 @@ import { text } from 'node:stream/consumers';
 
 import type { ClusterOptions } from './options.js';
 
-/** An id, several, or a role. */
+/** Selects nodes by one id, several ids, or a role. */
 export type Nodes = number | readonly number[] | 'leader' | 'follower' | 'followers' | 'all';
 
 /** One side of a partition. */

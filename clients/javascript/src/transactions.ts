@@ -48,12 +48,13 @@ export class Transactions {
     const { scope, despiteFailures } = this.#scope.forCall(options, { despiteFailures: flag });
     const { failure, hasUnmetCondition } = await abortable(scope.signals, () => scope.connection.writes.outcome(id));
     if (failure && !despiteFailures) {
-      // If the transaction was aborted, this throws the reason, and `run` begins again.
+      // If the transaction was aborted, the rollback throws the reason, which makes `run` retry.
       await this.rollback(id, { signal: options.signal });
       const reason = failure.error instanceof Error ? failure.error.message : String(failure.error);
       throw refused(`the transaction was not committed, because one of its writes has failed: ${reason}`);
     }
-    // A node also knows the refusals of other clients in the transaction, but counts unmet conditions among them.
+    // A node also tracks rejected writes in the transaction, including those of other clients, but it counts unmet
+    // conditions as rejections, so those must be overridden.
     const despiteRefusals = despiteFailures || hasUnmetCondition;
     const { revision } = await scope.call(method.commit, { transaction, despiteRefusals });
     this.#scope.connection.writes.forget(id);
@@ -81,7 +82,7 @@ export class Transactions {
     const { signals } = this.#scope.forCall(options, { ...BEGIN, deadlineMs: positive }).scope;
     const { deadlineMs = Math.max(RUN_DEADLINE_MS, options.timeoutMs ?? 0), ...beginning } = options;
     const { signal } = options;
-    // Commit and rollback are not aborted, so that a signal's reason always means that nothing was written.
+    // Commit and rollback ignore the signal, so that an abort error always means that nothing was written.
     const ending = new Transactions(this.#scope.with({ signals: undefined }));
     const deadlineAt = performance.now() + deadlineMs;
     for (let failures = 0; ; failures += 1) {
@@ -92,7 +93,7 @@ export class Transactions {
         await ending.commit(id);
         return result;
       } catch (error) {
-        // The first error is the one that matters. A transaction that cannot be rolled back ends by its timeout.
+        // Ignore a rollback error, so that the original error is thrown. The transaction then ends by its timeout.
         const rollback = ending.rollback(id).catch(() => undefined);
         if (!signals.some(({ aborted }) => aborted)) await rollback;
         const pauseMs = backoffMs(failures);

@@ -14,7 +14,7 @@ export interface Info {
   createRevision: bigint;
   /** The revision that last wrote the value. */
   revision: bigint;
-  /** The revision that last wrote the metadata; 0 if there is none, or it was not asked for. */
+  /** The revision that last wrote the metadata; 0 if there is no metadata, or it was not requested. */
   metadataRevision: bigint;
   /** Starts at 1 and is incremented by each subsequent write. */
   version: number;
@@ -39,7 +39,7 @@ export interface Saved {
   version: number;
 }
 
-/** A condition on the current value. Version and revision 0 mean that there is none. */
+/** A condition on the current value. Version 0 and revision 0 mean that the value does not exist. */
 export type Condition = { exists: boolean } | { version: number } | { revision: bigint };
 
 export type Operator =
@@ -79,7 +79,8 @@ export interface Results<T> extends AsyncGenerator<T, void> {
 }
 
 /**
- * Which values are read as a `Date`: those `written` as one; also those `declared` a `datetime` by a schema or Python; or `none`.
+ * Which values are read as a `Date`. `written`: those written as a `Date`. `declared`: also those that a schema or the
+ * Python client marks as `datetime`. `none`: no values.
  */
 export type Dates = 'written' | 'declared' | 'none';
 
@@ -158,7 +159,7 @@ export interface DeleteResult {
 }
 
 export interface Range extends Abortable {
-  /** Default: all, or 100 on a page. */
+  /** Default: no limit, or 100 when reading a single page. */
   limit?: number;
   offset?: number | bigint;
 }

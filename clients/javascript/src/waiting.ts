@@ -1,12 +1,12 @@
 // Delays and waits that an `AbortSignal` can cancel.
 
-/** The signals of a call: that of its handle, and its own. Each of them ends it. */
+/** The signals of a call: its handle's and its own. Aborting any of them ends the call. */
 export type Signals = readonly AbortSignal[];
 
 /** A longer timer would fire at once. */
 export const LONGEST_TIMER_MS = 2 ** 31 - 1;
 
-/** A signal gets one listener for all its calls, since Node.js warns of a leak at the eleventh. */
+/** All calls share one listener per signal, since Node.js warns of a leak above ten listeners. */
 const CALLBACKS = new WeakMap<AbortSignal, Set<(reason: unknown) => void>>();
 
 /** Calls back when the first signal is aborted, or at once if one is already. Returns a function that stops listening. */

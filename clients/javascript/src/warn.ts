@@ -1,4 +1,5 @@
-// Warnings are all that this package logs. They report problems for which no call fails, so no caller can be given an error.
+// Logs a warning, the only kind of log output of this package. It is for problems that fail no call, and so cannot be
+// reported as an error.
 
 export function warn(text: string, ...causes: unknown[]): void {
   // The text is not the format, since names may contain `%`.

@@ -41,7 +41,10 @@ interface Source<T> extends WatchOptions {
   convert: (change: WatchChange['change'], revision: bigint) => Change<T> | undefined;
 }
 
-/** A watch. It starts at once, and ends with `close`, its signal, its store, or the loop that reads it. */
+/**
+ * A watch. It starts at once, and ends when `close` is called, its signal aborts, its store closes, or the loop that
+ * reads it exits.
+ */
 export class Watch<T> implements AsyncIterable<Change<T>> {
   /** Resolves when the watch has started: every later change will be seen. If it rejects, the loop throws the same error. */
   readonly started: Promise<void>;
@@ -106,7 +109,7 @@ export class Watch<T> implements AsyncIterable<Change<T>> {
   }
 }
 
-/** The change of one record, from its two states. */
+/** Builds the change of one record from its previous and current state. */
 export function changeOf<Stored, T>(
   { key, now, before, revision }: { key: string; now?: Stored; before?: Stored; revision: bigint },
   read: (stored: Stored) => T,

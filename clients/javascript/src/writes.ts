@@ -1,11 +1,11 @@
-// Tracks the writes of open transactions, to prevent a partial commit after one of them has failed.
+// Tracks the writes of open transactions, to prevent a partial commit after one of the writes has failed.
 //
-// The client has to remember them. The store never sees a value that is not valid JSON, and does not know whether the caller gave
-// up on a call. This is above the backends, so it holds on all of them.
+// This must happen in the client: the store never sees a value that is not valid JSON, and does not know whether the
+// caller gave up on a call. Tracking sits above the backends, so it applies to all of them.
 
 import { AlreadyExists, ConditionFailed, NotFound } from './errors.js';
 
-/** No transaction is open for longer, so older records are of transactions that nobody has ended. */
+/** The maximum lifetime of a transaction. Older records belong to abandoned transactions. */
 const RETENTION_MS = 300_000;
 
 /** The outcome of a transaction's writes. */
@@ -27,14 +27,17 @@ export class WriteTracker {
   readonly #transactions = new Map<string, TransactionWrites>();
 
   /**
-   * Makes a write of the throwing form. An unmet condition does not count as a failure: the caller has to catch it, and may act on
-   * it within the transaction, as in "insert, or else update".
+   * Runs a write of the throwing API. An unmet condition does not count as a failure: the caller has to catch it, and
+   * may act on it within the transaction, as in "insert, or else update".
    */
   trackThrowing<R>(transactionId: string | undefined, write: () => Promise<R>): Promise<R> {
     return this.#track(transactionId, write, isUnmetCondition);
   }
 
-  /** Makes a write whose every error counts as a failure, as in the `{ success }` form, where it is easy to overlook. */
+  /**
+   * Runs a write for which every error counts as a failure, as in the `{ success }` API, where errors are easy to
+   * overlook.
+   */
   trackStrictly<R>(transactionId: string | undefined, write: () => Promise<R>): Promise<R> {
     return this.#track(transactionId, write, () => false);
   }

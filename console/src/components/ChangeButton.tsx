@@ -15,10 +15,10 @@ interface ChangeProps {
   label: string;
   /** The heading of the dialog. */
   title: string;
-  /** The text of the button that sends; without it `label`. */
+  /** The text of the submit button. Default: `label`. */
   verb?: string;
   isDangerous?: boolean;
-  /** Gets the fields of the dialog, and a signal for when it has been closed. */
+  /** Sends the write. Receives the dialog's fields, and a signal that aborts when the dialog closes. */
   send: (fields: FormData, closed: AbortSignal) => Promise<unknown>;
   onOpen?: () => void;
   onDone?: () => void;

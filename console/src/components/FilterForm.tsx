@@ -9,7 +9,7 @@ interface FiltersProps {
   route: Route;
   /** The text of the button. */
   verb: string;
-  /** Called if the form is sent unchanged. */
+  /** Called if the form is submitted unchanged. */
   onRepeat?: () => void;
   children: ComponentChildren;
 }

@@ -10,7 +10,7 @@ import type { Read } from '../shell/read';
 import { Notice } from './Notice';
 
 export function Failure({ error }: { error: ConnectError }): JSX.Element {
-  // The error itself would only tell of a timeout.
+  // The error itself would only report a timeout.
   if (useObservable(lacksQuorum) && isTransient(error)) {
     return <Notice tone="warning" title="This cannot be read without a quorum" />;
   }

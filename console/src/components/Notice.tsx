@@ -1,4 +1,4 @@
-// Messages and labels with a tone. Each tone has a sign of its own, so that colour is never the only one.
+// Messages and labels with a tone. Each tone has its own symbol, so that colour is never the only cue.
 
 import type { ComponentChildren, JSX } from 'preact';
 

@@ -13,7 +13,7 @@ interface PagedProps<Page> {
   fetcher: (cursor: string, call: { signal: AbortSignal }) => Promise<Page>;
   /** The first page is read again when this changes. Later pages keep the revision of the first. */
   reloadOn?: unknown;
-  /** `restart` shows the newest first page. */
+  /** `restart` returns to the first page and reloads it. */
   children: (page: Page, restart: () => void) => ComponentChildren;
 }
 

@@ -1,4 +1,4 @@
-// A table that the user can sort. Lists that the node sorts and pages give no column a `sortBy`.
+// A sortable table. For lists that the node sorts and paginates, leave `sortBy` unset on all columns.
 
 import { createTable, getCoreRowModel, getSortedRowModel, type SortingState } from '@tanstack/table-core';
 import type { ComponentChildren, JSX } from 'preact';

@@ -11,7 +11,7 @@ export interface Tab {
 
 export function Tabs({ label, tabs }: { label: string; tabs: Tab[] }): JSX.Element {
   const nav = useRef<HTMLElement>(null);
-  // On a telephone the current tab may be beyond the edge.
+  // On a phone the current tab may be off-screen, so scroll it into view.
   useLayoutEffect(() => {
     const tab = nav.current?.querySelector<HTMLElement>('[aria-current]');
     if (tab) nav.current?.scrollTo({ left: tab.offsetLeft - (nav.current.clientWidth - tab.clientWidth) / 2 });

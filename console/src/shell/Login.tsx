@@ -10,7 +10,7 @@ import { logInWithToken, logOut, loginFailure, startProviderLogin } from './sess
 
 export function LogOut({ node }: { node: ConsoleNode }): JSX.Element {
   const [failed, setFailed] = useState(false);
-  // Somebody is logged in, perhaps through another tab. An earlier failure must not show when that login ends.
+  // A user is logged in, perhaps through another tab. Clear any earlier failure, or it would show after logout.
   useEffect(() => void (loginFailure.value = undefined), []);
   return (
     <button onClick={() => logOut(node).catch(() => setFailed(true))}>

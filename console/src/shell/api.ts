@@ -6,7 +6,10 @@ import { createConnectTransport } from '@connectrpc/connect-web';
 
 import { currentNode, fetchNode, post, type ConsoleNode } from './nodes';
 
-/** A node that has restarted has a new CSRF token, and refuses the old one before it looks at the call. So that call is sent again. */
+/**
+ * A restarted node has a new CSRF token, and rejects the old one before it processes the call. So such a call is
+ * retried with the new token.
+ */
 export async function postWithFreshToken(node: ConsoleNode, path: string, request: RequestInit): Promise<Response> {
   const response = await post(node, path, request);
   if (response.status !== 403) return response;
@@ -25,7 +28,7 @@ export async function postToNode(path: string, request: RequestInit, node?: Cons
   });
 }
 
-/** A client of a service. Its calls go to `node`, or else to the current node. None is applied twice. */
+/** A client of a service. Its calls go to `node`, or else to the current node. No call is applied twice. */
 export function client<S extends DescService>(service: S, node?: ConsoleNode): Client<S> {
   const send = (path: RequestInfo | URL, request: RequestInit = {}): Promise<Response> =>
     postToNode(String(path), request, node);

@@ -14,13 +14,13 @@ export interface ConsoleInfo {
   principal: string | null;
   /** Why the node refuses the token in the browser's cookie, such as its expiry. */
   loginRefusal?: string | null;
-  /** The node cannot check that token now, since it lacks a key of its issuer. */
+  /** Whether the node cannot verify that token at present, because it lacks the issuer's key. */
   isLoginUndecided?: boolean;
   /** The URL of the identity provider at which users log in. */
   issuer?: string | null;
   /** The CSRF token. Every POST must carry it, and other sites cannot read it. */
   requestToken: string;
-  /** The supervisor of `meshstore dev`, if that has started the node. */
+  /** The URL of the `meshstore dev` supervisor, if it started the node. */
   supervisorUrl?: string | null;
   /** The consoles of all members, this one too. */
   consoles: { nodeId: string; url: string }[];
@@ -44,10 +44,13 @@ export const PAGE_URL = location.origin + PAGE_PATH.slice(0, -1);
 /** `undefined` until the first response. */
 export const currentNode = new Observable<ConsoleNode | undefined>(undefined);
 
-/** The origins that the page may call: the members when it was loaded, which its Content-Security-Policy names. */
+/** The origins that the page's Content-Security-Policy allows: those of the members when the page was loaded. */
 let callableOrigins: Set<string> | undefined;
 
-/** The consoles that the page may call. Behind a proxy or a tunnel, whose origin the others do not know, only its own. */
+/**
+ * The consoles that the page may call. Behind a proxy or a tunnel this is only the page's own console, since the other
+ * nodes do not know its origin.
+ */
 function callableConsoles({ nodeId, consoles }: ConsoleInfo): ConsoleInfo['consoles'] {
   const members = consoles.map((member) => ({ ...member, url: new URL(member.url).origin }));
   const origins = members.map(({ url }) => url);
@@ -110,12 +113,12 @@ export async function refreshCurrentNode(): Promise<void> {
   // A response from before a login must not replace one from after it.
   if (sequence < lastApplied) return;
   lastApplied = sequence;
-  // The login may well be valid, and the form to log in would take the place of unsaved edits.
+  // The login may still be valid, so keep it: showing the login form would discard unsaved edits.
   if (next?.isLoginUndecided) next.principal = currentNode.value?.principal ?? null;
   if (JSON.stringify(next) !== JSON.stringify(currentNode.value)) currentNode.value = next;
 }
 
-/** Fails over to another node that is ready, for when the current one is cut off from them. Returns whether there was one. */
+/** Fails over to another ready node, for when the current one is partitioned. Returns whether there was one. */
 export async function switchToReadyNode(from: ConsoleNode): Promise<boolean> {
   const others = from.consoles.filter(({ url }) => url !== from.url);
   const ready = others.map(async ({ url }) => {
@@ -126,7 +129,7 @@ export async function switchToReadyNode(from: ConsoleNode): Promise<boolean> {
   });
   const next = await Promise.any(ready).catch(() => undefined);
   if (!next) return false;
-  // A refresh that is under way would switch back.
+  // Invalidate refreshes in progress, which would switch back.
   lastApplied = lastStarted + 1;
   currentNode.value = next;
   return true;

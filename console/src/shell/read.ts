@@ -10,7 +10,7 @@ import type { MessageInitShape } from '@bufbuild/protobuf';
 import { Watch, type WatchRequestSchema, type WatchResponse } from '../generated/meshstore/v1/watch_pb';
 
 const RETRY_MS = 500;
-/** After any other error a new watch may succeed: the stream broke off, or fell too far behind. */
+/** The errors that end a watch for good. After any other, such as a broken or lagging stream, it is restarted. */
 const FINAL_WATCH_ERRORS = [
   Code.PermissionDenied,
   Code.Unauthenticated,
@@ -84,15 +84,15 @@ document.addEventListener('visibilitychange', () => (isTabVisible.value = !docum
 export interface Watcher {
   /** Returns whether the message has changed anything. After an interruption the messages begin again with `started`. */
   onMessage: (message: WatchResponse) => boolean;
-  /** Called after changes, at most once in `RETRY_MS`. */
+  /** Called after changes, at most once per `RETRY_MS`. */
   onChange: () => void;
 }
 
 /**
- * Follows a watch, and starts it again when it is interrupted. Returns the error that has ended it for good.
+ * Runs a watch, and restarts it when it is interrupted. Returns the error that ended it permanently.
  *
- * A browser opens six connections to a node for all its tabs, and a watch takes one. So a hidden tab gives up its watches, and a
- * page should have no more than two.
+ * A browser opens at most six connections to a node across all its tabs, and a watch occupies one. So a hidden tab
+ * closes its watches, and a page should have no more than two.
  */
 export function useWatch(
   request: MessageInitShape<typeof WatchRequestSchema>,
@@ -138,8 +138,8 @@ export function useWatch(
 }
 
 /**
- * A number that grows when the watch shows a change; also when the watch starts, since a change may have been missed before. A
- * permanent error needs no notice here: the reads of the page get it too.
+ * A counter that increases when the watch reports a change, and when the watch starts, since a change may have been
+ * missed before. A permanent error is not reported here, since the page's reads get it too.
  */
 export function useChanges(request: MessageInitShape<typeof WatchRequestSchema>): number {
   const [changes, setChanges] = useState(0);

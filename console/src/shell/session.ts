@@ -4,9 +4,9 @@ import { postWithFreshToken } from './api';
 import { PAGE_PATH, PAGE_URL, fetchNode, refreshCurrentNode, type ConsoleNode } from './nodes';
 import { Observable } from './observable';
 
-/** The key in `sessionStorage` of the route that this tab showed when it left for the provider. */
+/** The `sessionStorage` key of the route that this tab showed before redirecting to the identity provider. */
 const ROUTE_BEFORE_LOGIN = `meshstore route before login ${PAGE_PATH}`;
-/** The provider's code is lost if the node does not respond in this time, so it is longer than that of a poll. */
+/** Longer than the poll timeout, because the authorization code is lost if the node does not respond in time. */
 const NODE_TIMEOUT_MS = 30_000;
 
 /** Why the last attempt to log in has failed. */
@@ -42,7 +42,7 @@ export function logInWithToken(node: ConsoleNode, token: string): Promise<void> 
   return attempt(() => broadcast(node, '/console/login', { token }));
 }
 
-/** Leaves for the provider, which sends the browser back to this page. */
+/** Redirects to the identity provider, which redirects back to this page. */
 export function startProviderLogin(node: ConsoleNode): Promise<void> {
   // Otherwise the provider's own session would bring back the same user at once, and nobody could choose another account.
   const asksForAccount = hasLoggedOut || loginFailure.value !== undefined;
@@ -53,7 +53,7 @@ export function startProviderLogin(node: ConsoleNode): Promise<void> {
   });
 }
 
-/** If the page's URL has the response of a provider, hands that to the node, and returns to the route from before. */
+/** If the URL contains an identity provider's response, passes it to the node and restores the previous route. */
 export async function finishProviderLogin(): Promise<void> {
   const query = new URLSearchParams(location.search);
   if (!query.has('code') && !query.has('error')) return;

@@ -1,8 +1,8 @@
-// Watches for the stores inside this process, which have no stream of changes.
+// Implements watches for embedded stores, which have no change stream.
 //
-// Such a store has a single handle, so all its writes pass through here. While a watch is open they are serialised, and the
-// watched keys that a write names are read before and after it. So a watch sees each change once and in order, and nothing of a
-// write that was refused. Without a watch, writes run concurrently as usual.
+// Such a store has a single handle, so all its writes pass through here. While a watch is open, writes are serialised,
+// and the watched keys that a write touches are read before and after it. So a watch sees each change once and in
+// order, and never sees a rejected write. Without a watch, writes run concurrently as usual.
 
 import {
   create,
@@ -25,7 +25,7 @@ import { Observer, type WriteTarget } from './observer.js';
 
 const { method: calls } = v1.Storage;
 
-/** How long the keys of a transaction are kept if it is never ended, in milliseconds. The store aborts it in half the time. */
+/** How long the write targets of an abandoned transaction are kept. The store aborts it in half this time. */
 const TRANSACTION_RETENTION_MS = 600_000;
 
 export class Observed implements Backend {
@@ -36,7 +36,7 @@ export class Observed implements Backend {
   readonly #observers = new Set<Observer>();
   /** The writes that began while no watch was open. A new watch waits for them. */
   readonly #unobserved = new Set<Promise<unknown>>();
-  /** What each open transaction has written to, the oldest transaction first. */
+  /** The write targets of each open transaction, oldest transaction first. */
   readonly #transactions = new Map<string, { sinceMs: number; targets: WriteTarget[] }>();
   #queueTail: Promise<unknown> = Promise.resolve();
 
@@ -140,7 +140,7 @@ export class Observed implements Backend {
     this.#transactions.delete(transactionId);
   }
 
-  /** A key that is missing or invalid has no value. The write itself decides what that means. */
+  /** Returns `undefined` for a missing or invalid key. Reporting an error is left to the write itself. */
   async #read({ namespace, key }: WriteTarget): Promise<v1.StorageEntry | undefined> {
     if (key === undefined) return undefined;
     try {

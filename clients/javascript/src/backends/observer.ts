@@ -1,4 +1,4 @@
-// One watch on a store inside this process: what it selects, and the messages that its reader has not taken yet.
+// One watch on an embedded store: the keys that it selects, and its queue of undelivered messages.
 
 import { create, type MessageInitShape } from '@bufbuild/protobuf';
 
@@ -12,10 +12,10 @@ import {
   type WatchValues,
 } from '../generated/meshstore/v1/watch_pb.js';
 
-/** The maximum number of writes that may wait for a reader. */
+/** The maximum number of undelivered writes before the watch fails. */
 const MAX_BACKLOG = 10_000;
 
-/** What a write may change. Without a key it deletes all values of the namespace, and without a namespace those of all. */
+/** What a write may change. Without `key`, it clears the namespace; without `namespace`, all namespaces. */
 export interface WriteTarget {
   namespace: string | undefined;
   key?: string;
@@ -65,7 +65,7 @@ export class Observer {
     );
   }
 
-  /** Ends the watch, after the messages that are waiting. */
+  /** Ends the watch with an error, after the queued messages are delivered. */
   fail(error: unknown): void {
     this.#state = { error };
     this.#wake?.();

@@ -1,5 +1,5 @@
-// Executes the calls of a store in the order in which they are made, as IndexedDB does with its transactions. So a page reads
-// what an event handler has written without awaiting it.
+// Executes the calls of a store in the order in which they are made, as IndexedDB does with its transactions. So a page
+// sees an event handler's write even if the handler did not await it.
 //
 // Consecutive reads run together, and so do consecutive writes, which the layered backend commits in their order.
 
@@ -13,7 +13,7 @@ export class Ordered implements Backend {
   readonly abilities: Abilities;
   readonly pageLimit: number;
   readonly #store: LayeredBackend;
-  /** Each settles when the calls of its kind so far have ended. */
+  /** Each promise settles when all reads, or all writes, issued so far have finished. */
   readonly #ended = { reads: Promise.resolve(), writes: Promise.resolve() };
 
   constructor(store: LayeredBackend) {

@@ -23,7 +23,7 @@ export interface Difference {
   namespace: string;
   /** Absent if the namespace itself differs. */
   key?: string;
-  /** `missing`: only the source has it. `extra`: only the target has it. Otherwise the first thing that differs. */
+  /** `missing`: only the source has it. `extra`: only the target has it. Otherwise the first property that differs. */
   kind: 'missing' | 'extra' | 'value' | 'metadata' | 'ttl' | 'settings' | 'indexes';
 }
 
@@ -31,7 +31,7 @@ export interface StoreComparison {
   equal: boolean;
   /** How many values of the source were compared. */
   compared: number;
-  /** The first 100. */
+  /** The first 100 differences. */
   differences: Difference[];
   differenceCount: number;
 }
@@ -137,7 +137,7 @@ async function findExtraValues(
   }
 }
 
-/** Such a value may have expired in the other store already. */
+/** Whether a value expires so soon that it may already have expired in the other store. */
 function expiresSoon(expiresAtMs: number): boolean {
   return expiresAtMs - performance.now() <= EXPIRY_TOLERANCE_MS;
 }

@@ -49,7 +49,7 @@ export interface Omission {
 /** What was copied, and the comparison of these namespaces afterwards. */
 export interface CopyReport extends StoreComparison {
   namespaces: string[];
-  /** How many values were written. Those that the target had already do not count. */
+  /** How many values were written, excluding those that the target already had. */
   copied: number;
   omitted: Omission[];
 }
@@ -100,7 +100,7 @@ class Copier {
   async copyNamespace(original: NamespaceInfo, present: NamespaceInfo | undefined): Promise<void> {
     const { name, metadataJson } = original;
     const { maxEntries, maxBytes } = expected(original.settings);
-    // The limits come last, since a namespace may hold more than they allow.
+    // Lift the limits while copying and set them last, since a namespace may hold more than its limits allow.
     if (present) await this.#target.call(method.modifyNamespace, { name, maxEntries: 0n, maxBytes: 0n });
     else await this.#target.call(method.createNamespace, { name });
     await this.#copyValues(name);
@@ -109,7 +109,7 @@ class Copier {
     await this.#copyIndexes(original, present);
   }
 
-  /** `undefined` leaves the setting of the target as it is. */
+  /** The target's new `history` setting, or `undefined` to keep it. Reports older versions as omitted. */
   #historySetting({ name: namespace, settings }: NamespaceInfo): number | undefined {
     const { history } = expected(settings);
     const { name: backend, abilities } = this.#target.connection.backend;
@@ -153,7 +153,7 @@ class Copier {
     for (const value of values) {
       const copy = copies.get(value.key);
       if (copy && !valueDifference(value, copy)) continue;
-      // A write would merge the metadata with what is there.
+      // A write would merge with the target's metadata, so differing metadata is replaced separately below.
       if (copy && copy.metadataJson !== value.metadataJson) withOtherMetadata.push(value);
       const metadataJson = copy || value.metadataJson === '{}' ? undefined : value.metadataJson;
       sets.push(create(SetValueSchema, { key: value.key, value: value.content, metadataJson, ttlMs: ttlOf(value) }));

@@ -33,7 +33,7 @@ export function scopeOf(storage: Storage, argument: string, signal: AbortSignal 
   return scope.with({ strictNamespaces: false }).until({ signal });
 }
 
-/** All namespaces, or those of the given ones that exist. */
+/** Reads all namespaces, or only the existing ones among `names`. */
 export async function readNamespaces(store: Scope, names: string[] | undefined): Promise<Map<string, NamespaceInfo>> {
   const read = async ({ limit, cursor }: PageRequest): Promise<Page<NamespaceInfo>> => {
     const response = await store.call(method.listNamespaces, { page: { limit, cursor } });
@@ -63,13 +63,13 @@ export function readKeys(store: Scope, namespace: string): AsyncGenerator<string
   }, PAGING);
 }
 
-/** The values of those keys that have one. */
+/** Reads the values of these keys. Missing keys are omitted. */
 export async function lookUp(store: Scope, namespace: string, keys: string[]): Promise<Map<string, Value>> {
   const values = await valuesOf(store, namespace, await getMany(store, namespace, keys));
   return new Map(values.map((value) => [value.key, value]));
 }
 
-/** `Value.expiresAtMs` of those keys that have a value. */
+/** Reads `Value.expiresAtMs` for these keys. Missing keys are omitted. */
 export async function readExpiries(store: Scope, namespace: string, keys: string[]): Promise<Map<string, number>> {
   const { values } = await store.call(method.getTimeToLive, { namespace, keys });
   const nowMs = performance.now();

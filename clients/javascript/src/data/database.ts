@@ -105,8 +105,8 @@ export class Database {
   }
 
   /**
-   * Creates the collections of the tables among the members of an object, such as a module. It is for tests and experiments:
-   * an existing collection gets the new schema, but only a migration converts its rows.
+   * Creates a collection for each table among the members of an object, such as a module. It is for tests and
+   * experiments: an existing collection gets the new schema, but only a migration converts its rows.
    */
   async createTables(tables: object, options: { signal?: AbortSignal } = {}): Promise<void> {
     const { storage, transactionId } = this.session;

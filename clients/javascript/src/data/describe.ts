@@ -1,4 +1,5 @@
-// What `meshstore data generate --tables` runs in Node.js: loads a user's modules, and describes the tables that they export.
+// The Node.js side of `meshstore data generate --tables`: loads a user's modules, and describes the tables that they
+// export.
 
 import { readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
@@ -18,7 +19,7 @@ export async function describeTables(paths: readonly string[]): Promise<TableDec
     const loader = createJiti(file, { fsCache: false, tsconfigPaths: true });
     exported.push(...Object.values(await loader.import<object>(file)));
   }
-  // As in `export default { users, posts }`.
+  // Also look inside exported objects, as in `export default { users, posts }`.
   const grouped = exported.filter(isPlainObject).flatMap((group) => Object.values(group));
   return declarationsOf([...exported, ...grouped]);
 }

@@ -1,4 +1,4 @@
-// The handling of one message: runs the handler, keeps the claim alive meanwhile, and settles the message by the result.
+// Handles one message: runs the handler, keeps the claim alive meanwhile, and settles the message accordingly.
 
 import { isFull, isRetryable, unlessMissing } from '../errors.js';
 import { kindOf } from '../input.js';
@@ -9,31 +9,31 @@ import { warn } from '../warn.js';
 import type { Handler, RunSettings, Undeliverable } from './options.js';
 import type { Source } from './runner.js';
 
-/** A run pauses for between this and twice this after an error. */
+/** After an error, a run pauses for one to two times this long. */
 const PAUSE_MS = 500;
-/** The delay of retries stops doubling here. */
+/** The cap on the exponential backoff between retries. */
 const MAX_RETRY_DELAY_MS = 60_000;
-/** The longest reason of a dead letter that the store accepts. */
+/** The maximum length of a dead letter's reason that the store accepts. */
 const REASON_BYTES = 255;
 
-/** What the handlings of a run share. */
+/** The state shared by all `Handling`s of a run. */
 export interface Worker {
   source: Source;
   handler: Handler;
   settings: RunSettings;
-  /** Each of them ends the wait for the handler, and has its message released. */
+  /** When any of these aborts, the run stops waiting for the handler and releases its message. */
   interrupts: Signals;
-  /** Each of them ends the retries of calls. */
+  /** When any of these aborts, calls to the store are no longer retried. */
   ends: Signals;
 }
 
-/** How the wait for a handler has ended. */
+/** The outcome of waiting for a handler. */
 type Verdict = { kind: 'handled' | 'interrupted' } | { kind: 'failed'; reason: string };
 
 export class Handling {
   readonly #worker: Worker;
   readonly #delivery: Delivery;
-  /** The call of the handler, until that has ended. */
+  /** The handler's promise, while the handler is running. */
   #call: Promise<unknown> | undefined;
 
   constructor(worker: Worker, delivery: Delivery) {
@@ -93,14 +93,14 @@ export class Handling {
 
   async #callHandler(signal: AbortSignal): Promise<unknown> {
     const { handler, settings } = this.#worker;
-    // The run first registers the whole batch, so that a handler that closes the store strands no message.
+    // Yield so that the run registers the whole batch first; a handler that closes the store then strands no message.
     await Promise.resolve();
     signal.throwIfAborted();
     const notice = noticeOf(this.#delivery);
     return notice ? settings.onUndeliverable(notice) : handler(this.#delivery, { signal });
   }
 
-  /** Retries through an outage, during which the claim does not run out. */
+  /** Settles the message, retrying through an outage, during which the claim does not expire. */
   async #settle(verdict: Verdict): Promise<void> {
     while (!(await this.#delivery.isSettled())) {
       try {
@@ -124,7 +124,7 @@ export class Handling {
         return source.release(delivery);
       case 'failed': {
         const { reason } = verdict;
-        // Its sender is waiting, and decides whether to try again.
+        // A request is not retried: its sender is waiting, and decides whether to try again.
         if (delivery.isRequest) return delivery.reply('', { headers: { [ERROR_HEADER]: reason } });
         if (delivery.deliveryCount >= settings.maxAttempts) return delivery.reject(reason);
         return delivery.nack({ delayMs: retryDelayMs(settings.retryDelayMs, delivery.deliveryCount), reason });
@@ -149,7 +149,7 @@ export class Handling {
   }
 }
 
-/** Waits after an error, with jitter, so that the runs of many programs do not return to the store at once. */
+/** Waits after an error, with jitter, so that many clients do not retry against the store at once. */
 export function pause(signals: Signals): Promise<void> {
   return sleep(PAUSE_MS * (1 + Math.random()), signals);
 }
@@ -163,7 +163,7 @@ export function reasonOf(thrown: unknown): string {
   }
 }
 
-/** Cuts a reason after the last character that fits, and replaces halves of surrogate pairs. */
+/** Truncates a reason to `REASON_BYTES` at a character boundary, and replaces lone surrogates. */
 function shorten(reason: string): string {
   const { read } = new TextEncoder().encodeInto(reason, new Uint8Array(REASON_BYTES));
   return reason.slice(0, read).toWellFormed();
@@ -171,7 +171,7 @@ function shorten(reason: string): string {
 
 /** The delay after the handler has failed on this delivery. */
 function retryDelayMs(firstMs: number, deliveryCount: number): number {
-  // Without a limit the factor would become infinite, and its product with 0 not a number.
+  // Cap the factor: otherwise it would overflow to `Infinity`, and `0 * Infinity` is `NaN`.
   const factor = Math.min(2 ** (deliveryCount - 1), MAX_RETRY_DELAY_MS);
   return Math.max(Math.min(firstMs * factor, MAX_RETRY_DELAY_MS), firstMs);
 }

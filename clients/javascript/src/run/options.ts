@@ -1,4 +1,4 @@
-// What a program gives to `Mailbox.run`: its handler and its options.
+// The arguments of `Mailbox.run`: the handler and the options.
 
 import { between, callback, members, signal, type Check } from '../input.js';
 import type { Delivery } from '../mailbox.js';
@@ -14,7 +14,9 @@ const LONGEST_DELAY_MS = 30 * 86_400_000;
 export type Handler = (delivery: Delivery, context: HandlerContext) => unknown;
 
 export interface HandlerContext {
-  /** Aborted with a `TimeoutError` after `handlerTimeoutMs`, and with another error if the run ends without the handler. */
+  /**
+   * Aborted with a `TimeoutError` after `handlerTimeoutMs`, or with another error if the run ends before the handler.
+   */
   signal: AbortSignal;
 }
 
@@ -25,7 +27,7 @@ export interface Undeliverable {
   correlationId?: string;
   /** `expired`, `no-such-node` or `hop-limit`. */
   reason: string;
-  /** The address of the last node that had the message. Unless it has expired, it is a dead letter there. */
+  /** The address of the last node that had the message. Unless the message expired, it is a dead letter there. */
   node: string;
 }
 
@@ -38,13 +40,22 @@ export interface RunOptions {
   maxAttempts?: number;
   /** The delay before the first retry. It doubles with each further one, up to a minute. Default: 1,000. */
   retryDelayMs?: number;
-  /** A handler that takes longer has failed, and its signal is aborted. Until then its claim is extended. Default: 600,000. */
+  /**
+   * A handler that takes longer counts as failed, and its signal is aborted. Until then the message's claim is
+   * extended. Default: 600,000.
+   */
   handlerTimeoutMs?: number;
-  /** How long a run that ends waits for its handlers. It then aborts their signals, and releases their messages. Default: 10,000. */
+  /**
+   * How long a stopping run waits for its handlers. It then aborts their signals and releases their messages. Default:
+   * 10,000.
+   */
   shutdownTimeoutMs?: number;
-  /** Is called with the first status, and with each change. Default: log a warning when the run is degraded. */
+  /** Called with the initial status and on each change. Default: log a warning when the run is degraded. */
   onStatus?: (status: RunStatus) => void;
-  /** Is called instead of the handler with each notice about routed mail from this mailbox. Default: log a warning. */
+  /**
+   * Called instead of the handler for each notice that a routed message from this mailbox was undeliverable. Default:
+   * log a warning.
+   */
   onUndeliverable?: (notice: Undeliverable) => unknown;
 }
 

@@ -1,4 +1,5 @@
-// A run: it claims as many messages as there are free handlers, outlasts any outage of the store, and shuts down in order.
+// The loop behind `Mailbox.run`: it claims as many messages as there are free handlers, survives any outage of the
+// store, and shuts down gracefully.
 //
 // Nothing is prefetched, so a message never waits behind a slow handler while another consumer is idle.
 
@@ -12,17 +13,17 @@ import { Handling, pause, reasonOf, type Worker } from './handling.js';
 import type { Handler, RunSettings } from './options.js';
 import { StatusReporter } from './status.js';
 
-/** A run is degraded if the store is this late with a response. */
+/** A run is degraded if a response from the store is overdue by this long. */
 const OVERDUE_MS = 2_000;
-/** How long a run that ends waits for the calls that settle its last messages. */
+/** How long a stopping run waits for the calls that settle its last messages. */
 const LAST_CALLS_MS = 2_000;
 
-/** What a run needs of its mailbox. */
+/** The mailbox operations that a run needs. */
 export interface Source {
   name: string;
   connection: Connection;
   receive(poll: Poll): Promise<Delivery[]>;
-  /** Gives a message back without counting its delivery. It also works while the store is closing. */
+  /** Releases a message without counting a delivery. It also works while the store is closing. */
   release(delivery: Delivery): Promise<void>;
 }
 
@@ -31,11 +32,11 @@ export class Runner {
   readonly #settings: RunSettings;
   readonly #worker: Worker;
   readonly #status: StatusReporter;
-  /** Each of them begins the shutdown. */
+  /** The shutdown begins when any of these aborts. */
   readonly #stops: Signals;
   readonly #interrupting = new AbortController();
   readonly #ended = new AbortController();
-  /** One for each message in hand, which resolves when that is settled. */
+  /** One promise per in-flight message, which resolves when the message is settled. */
   readonly #unsettled = new Set<Promise<void>>();
   /** How many messages are unsettled or have a running handler. A handler cannot be killed, so it may outlive its timeout. */
   #busy = 0;
@@ -76,14 +77,15 @@ export class Runner {
     let hasConnected = false;
     for (;;) {
       await this.#waitForFreeHandler();
-      // At first, and after an error, a call that does not wait tells at once that the store is there.
+      // At startup and after an error, poll without waiting, to learn at once whether the store is reachable.
       const waitMs = hasConnected && !this.#status.isDegraded ? POLL_MS : 0;
       try {
         for (const delivery of await this.#receive(waitMs)) this.#start(delivery);
         hasConnected = true;
         this.#status.enter('connected');
       } catch (error) {
-        // A lasting error at the start is a mistake in the program or its permissions. A later one may be fixed while the run waits.
+        // A non-retryable error at startup indicates a bug or missing permissions, so it is thrown. A later one may be
+        // fixed while the run waits.
         if (this.#isStopped || isLoss(error) || !(hasConnected || isRetryable(error))) throw error;
         this.#status.degrade(reasonOf(error));
         await pause(this.#stops);

@@ -1,4 +1,4 @@
-// The status of a run, and how its changes reach the program.
+// The status of a run, and how changes are reported to the application.
 
 import { warn } from '../warn.js';
 
@@ -6,7 +6,7 @@ import { warn } from '../warn.js';
 export type RunStatus =
   { state: 'starting' | 'connected' | 'ended' } | { state: 'degraded'; since: Date; reason: string };
 
-/** Tells a listener each change of the status. */
+/** Notifies a listener of each status change. */
 export class StatusReporter {
   readonly #mailbox: string;
   readonly #listener: (status: RunStatus) => void;

@@ -14,7 +14,7 @@ import { hrefOf, hrefWithQuery, type Route } from '../../shell/route';
 import { WRITE_OPERATIONS, OTHER_OPERATIONS, isChange, reasonOf } from './operations';
 
 const PAGE_SIZE = 50;
-/** The trail has no indexes, so a search is a scan. After this many calls the user decides whether it continues. */
+/** The audit log has no indexes, so a search is a scan. After this many calls the user decides whether to go on. */
 const MAX_CALLS = 20;
 /** A pseudo-operation that selects all writes. The node has no such filter, so it is applied here. */
 const ALL_CHANGES = 'changes';
@@ -138,7 +138,7 @@ function recordId({ recorded, ordinal, part }: AuditedOperation): string {
   return `${recorded}.${ordinal}.${part}`;
 }
 
-/** A value, as a link to the operations that have it. */
+/** Renders a value as a link that filters the operations by it. */
 function filterLink(name: string, value: string): JSX.Element | null {
   if (!value) return null;
   return (
@@ -179,7 +179,7 @@ function Outcome({ row }: { row: AuditedOperation }): JSX.Element {
 
 function Refusal({ row }: { row: AuditedOperation }): JSX.Element {
   const { needed, remark } = reasonOf(row);
-  // Rules do not apply to callers whom the node does not know.
+  // Rules do not apply to unauthenticated callers.
   const hasRules = /^(person|service)\//.test(row.principal);
   return (
     <>

@@ -1,4 +1,4 @@
-// The page Audit: who did what, who was refused, and whether the trail is intact.
+// The Audit page: who did what, who was denied, and whether the audit log is intact.
 
 import './audit.css';
 

@@ -1,5 +1,5 @@
-// The operations of the trail, and the rule that each needs. The trail records that a call was refused, but not why: the reason
-// is inferred here from the principal, the operation and its target.
+// The audited operations, and the rule that each needs. The audit log records that a call was denied, but not why: the
+// reason is inferred here from the principal, the operation and its target.
 
 import type { AuditedOperation } from '../../generated/meshstore/v1/audit_pb';
 

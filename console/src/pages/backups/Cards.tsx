@@ -1,4 +1,4 @@
-// The cards of the page Backups: the one that is being made, the last one, the schedule, and the trial restore.
+// The cards of the Backups page: the running backup, the last backup, the schedule, and the test restore.
 
 import type { ComponentChildren, JSX } from 'preact';
 
@@ -11,7 +11,7 @@ import type {
   ScheduledBackups,
 } from '../../generated/meshstore/v1/cluster_pb';
 
-/** The time since then, at least a second: the browser's clock may be behind the node's. */
+/** The time since `epochMs`, at least one second, since the browser's clock may lag the node's. */
 function elapsedSince(epochMs: bigint): string {
   return duration(Math.max(Math.round((Date.now() - Number(epochMs)) / 1_000), 1) * 1_000);
 }
@@ -47,7 +47,7 @@ function Card({ title, headline, badge, facts, children }: CardProps): JSX.Eleme
 
 export function RunningCard({ running }: { running: RunningBackup }): JSX.Element {
   const { atMs, bytes: written, aboutBytes } = running;
-  // The size is an estimate, so the bar is never full before the backup is.
+  // The total size is an estimate, so cap the progress at 99% until the backup is done.
   const share = aboutBytes > 0n ? Math.min(Number(written) / Number(aboutBytes), 0.99) : undefined;
   const headline = share === undefined ? bytes(written) : `${bytes(written)} of about ${bytes(aboutBytes)}`;
   return (

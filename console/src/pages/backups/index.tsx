@@ -1,4 +1,4 @@
-// The page Backups: how the scheduled backups go, and the commands for everything else.
+// The Backups page: the status of scheduled backups, and CLI commands for all other backup tasks.
 
 import './backups.css';
 
@@ -19,7 +19,7 @@ place = "/var/backups/mesh"  # or s3://BUCKET/PREFIX
 every_s = 86400              # one a day
 trial_every = 7              # test-restore every seventh backup`;
 
-/** Every node knows the results, but only the leader knows of the backup that it is making. */
+/** Every node knows the results of past backups, but only the leader knows about a running one. */
 async function statusOfLeader(call: { signal: AbortSignal }): Promise<StatusResponse> {
   const own = await client(Cluster).status({}, call);
   const leader = currentNode.value?.consoles.find(({ nodeId }) => nodeId === String(own.leaderId));

@@ -8,11 +8,11 @@ import uPlot from 'uplot';
 
 import { time } from '../../format';
 
-/** The time axis spans at least this. */
+/** The minimum span of the time axis. */
 const MIN_SPAN_SECONDS = 15;
 
 export interface Line {
-  /** `null`: a gap. */
+  /** `null` leaves a gap in the line. */
   values: (number | null)[];
   isDashed?: boolean;
 }
@@ -21,7 +21,7 @@ interface ChartProps {
   label: string;
   /** Charts of one group share their cursor. */
   group: string;
-  /** Since 1970. */
+  /** The x values, as Unix time in seconds. */
   seconds: number[];
   lines: Line[];
   format: (value: number) => string;
@@ -30,7 +30,7 @@ interface ChartProps {
   onPoint: (second: number | undefined) => void;
 }
 
-/** The first line has the `color` of the element. Only `seconds` and the values of the lines may change. */
+/** Lines use the element's CSS `color`. Only `seconds` and the values of the lines may change between renders. */
 export function Chart(props: ChartProps): JSX.Element {
   const container = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot>(null);
@@ -61,7 +61,7 @@ export function Chart(props: ChartProps): JSX.Element {
 }
 
 function options(element: HTMLElement, { group, lines, format, showsTime, onPoint }: ChartProps): uPlot.Options {
-  // A canvas knows no CSS variables, so the style sheet puts the colours into properties that the browser resolves.
+  // A canvas cannot use CSS variables, so the style sheet assigns the colours to properties that the browser resolves.
   const colour = (property: 'color' | 'caretColor' | 'outlineColor') => () => getComputedStyle(element)[property];
   const lineColour = colour('color');
   const labelColour = colour('caretColor');
@@ -105,7 +105,7 @@ function options(element: HTMLElement, { group, lines, format, showsTime, onPoin
   };
 }
 
-/** Values between two gaps, which no line would show. */
+/** The indexes of isolated values between two gaps, which a line alone would not show. */
 function lonePoints({ data }: uPlot, line: number): number[] {
   const has = (index: number): boolean => typeof data[line]?.[index] === 'number';
   return [...data[0].keys()].filter((index) => has(index) && !has(index - 1) && !has(index + 1));

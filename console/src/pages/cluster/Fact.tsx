@@ -1,4 +1,4 @@
-// A figure under its name, as a part of a `dl`.
+// A labelled value, for use inside a `dl`.
 
 import type { ComponentChildren, JSX } from 'preact';
 

@@ -1,4 +1,4 @@
-// The faults of a cluster of `meshstore dev` as buttons, and the end of its timeline.
+// Fault injection buttons for a `meshstore dev` cluster, and the latest events of its timeline.
 
 import type { JSX } from 'preact';
 
@@ -10,7 +10,7 @@ import { useSupervisor, type DevNode, type Request, type Supervisor } from './su
 const SHOWN_EVENTS = 4;
 
 export function Faults({ supervisorUrl }: { supervisorUrl: string }): JSX.Element {
-  // The address that `meshstore dev` prints has the key. The tab remembers it for when the user returns from another page.
+  // The URL that `meshstore dev` prints contains the access key. Store it for when the user returns from another page.
   const given = useObservable(currentRoute).query.get('key');
   if (given) sessionStorage.setItem(supervisorUrl, given);
   const key = sessionStorage.getItem(supervisorUrl);
@@ -78,7 +78,7 @@ function NodeFaults({ node, send }: { node: DevNode; send: Supervisor['send'] })
   );
 }
 
-/** By the labels of their buttons; `undefined` where a request makes no sense now. */
+/** The requests for a node, keyed by button label; `undefined` where one does not apply in the node's state. */
 function requestsFor({ id, state }: DevNode): Record<string, Request | undefined> {
   const nodes = String(id);
   const inject = (fault: string, more = {}): Request => ({ inject: { [fault]: { nodes, ...more } } });

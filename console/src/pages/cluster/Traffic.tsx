@@ -14,10 +14,10 @@ const HISTORY_SECONDS = 300;
 /** A node's sample is used for this long. A longer time without samples is a gap in the lines. */
 const MAX_SAMPLE_AGE_SECONDS = 3;
 
-/** Without figures: a gap. */
+/** A point without statistics is a gap in the lines. */
 type Point = { second: number } & Partial<Record<Access, CallStats>>;
 
-/** Outlives the page, so that the lines are still there after a look at another one. */
+/** Module-level, so that the history survives navigating to another page and back. */
 const history = new Observable<Point[]>([]);
 
 function recordPoint(): void {

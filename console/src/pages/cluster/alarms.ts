@@ -1,4 +1,4 @@
-// What needs the attention of an operator, in words, each with the command that helps. The worst comes first.
+// Alarms that need an operator's attention, each with a description and a helpful command, most severe first.
 
 import { bytes } from '../../format';
 import type { Member, Overview } from './members';

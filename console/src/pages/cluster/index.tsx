@@ -1,4 +1,4 @@
-// The page Cluster: whether all is well, what to do if not, each node, and the calls that the cluster serves.
+// The Cluster page: overall health, alarms with their remedies, the state of each node, and the request traffic.
 
 import './cluster.css';
 

@@ -22,7 +22,7 @@ export interface Member extends Probe {
   role?: string;
   version?: string;
   log: Record<'last' | 'committed' | 'applied' | 'flushed', bigint | undefined>;
-  /** Entries of the leader's log that are not known to be on this member's disk. */
+  /** The number of entries in the leader's log that are not known to be on this member's disk. */
   lag?: bigint;
   disk?: Disk;
   memoryBytes?: bigint;
@@ -58,7 +58,7 @@ export function overview(probes: ReadonlyMap<string, Probe>, memberList: MemberL
     const isLeader = metrics ? integerMetric(metrics, 'is_leader') === 1n : leaderView?.member?.leader;
     const role =
       status?.role ?? (isLeader === undefined ? undefined : isLeader ? 'leader' : isVoter ? 'follower' : 'learner');
-    // A leader that is cut off does not know that another was elected.
+    // A partitioned leader does not know that a new leader was elected.
     const isDeposed = role === 'leader' && leader !== undefined && rank(leader) > rank(probe);
     return {
       ...probe,
@@ -74,7 +74,8 @@ export function overview(probes: ReadonlyMap<string, Probe>, memberList: MemberL
         applied: integerMetric(metrics, 'log_applied_index') ?? status?.appliedIndex,
         flushed: integerMetric(metrics, 'flushed_index') ?? status?.flushedIndex,
       },
-      // The leader's figure. The nodes are polled at slightly different times, so their positions cannot be subtracted.
+      // Use the lag that the leader reports. The nodes are polled at slightly different times, so their log positions
+      // cannot be subtracted.
       lag: integerMetric(leader?.metrics, `member_lag_entries{member="${id}"}`) ?? leaderView?.lag,
       disk: status?.disk ?? diskOf(probe) ?? leaderView?.member?.disk,
       memoryBytes: integerMetric(metrics, 'memory_bytes'),
@@ -83,7 +84,7 @@ export function overview(probes: ReadonlyMap<string, Probe>, memberList: MemberL
   return { members, bestStatus };
 }
 
-/** Higher for a more up-to-date node: first by whether it responds, then by term, then the leader. */
+/** Ranks nodes by how up to date they are: first by whether they respond, then by term, then by leadership. */
 function rank({ readiness, status, metrics }: Probe): number {
   const term = Number(status?.term ?? integerMetric(metrics, 'term') ?? 0);
   const isLeader = status ? status.role === 'leader' : integerMetric(metrics, 'is_leader') === 1n;
@@ -97,7 +98,7 @@ function health(
 ): Health {
   if (readiness === 'ready' || readiness === 'unready') return readiness;
   if (lastSeenAtMs) return 'silent';
-  // A node that was never heard may be behind a firewall, or have no HTTP address.
+  // A node that the browser has never reached may be behind a firewall, or have no HTTP address.
   if (leaderReachesIt) return 'indirect';
   return leaderWasAsked ? 'silent' : 'asking';
 }

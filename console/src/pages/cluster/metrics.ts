@@ -1,6 +1,6 @@
 // Parses the Prometheus text of `GET /metrics`, and derives rates and latency quantiles from its histograms.
 
-/** The values by their names with labels, as text, so that large ones keep their digits. */
+/** Metric values keyed by name and labels. Values stay strings, so that large ones lose no precision. */
 export type Metrics = Map<string, string>;
 
 export type Access = 'read' | 'write';
@@ -10,7 +10,7 @@ export type Histogram = Map<number, number>;
 
 export interface CallStats {
   perSecond: number;
-  /** `null` without calls. */
+  /** `null` if there were no calls. */
   medianMs: number | null;
   p99Ms: number | null;
 }

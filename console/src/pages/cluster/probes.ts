@@ -1,4 +1,4 @@
-// Health checks: the browser polls every node, each on its own, so that one that hangs delays no other.
+// Health checks: the browser polls each node independently, so that a hung node does not delay the others.
 //
 // `/readyz` decides whether a node is up: it is cheap, and does not wait for storage. Metrics and status add the numbers.
 
@@ -31,15 +31,15 @@ export interface Probe {
   histograms?: { atMs: number; read: Histogram; write: Histogram };
 }
 
-/** By the ids of the nodes. */
+/** The latest probe results, keyed by node id. */
 export const probes = new Observable<ReadonlyMap<string, Probe>>(new Map());
 
 type UpdateProbe = (fields: Probe) => void;
 
-/** Keeps `probes` fresh as long as the component is shown. */
+/** Keeps `probes` up to date while the component is mounted. */
 export function useProbes(): ReadonlyMap<string, Probe> {
   const node = useObservable(currentNode);
-  // The URL in the browser's bar may be the only one that works, as through a tunnel.
+  // For the current node, use the URL in the address bar: it may be the only one that works, as with a tunnel.
   const urls = new Map(node?.consoles.map(({ nodeId, url }) => [nodeId, url]));
   if (node) urls.set(node.nodeId, node.url);
   useEffect(() => {

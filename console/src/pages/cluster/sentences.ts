@@ -1,4 +1,4 @@
-// The nodes word their reasons as parts of a line in a log; the console shows them as sentences.
+// Nodes report reasons as log message fragments; the console shows them as sentences.
 
 export function capitalize(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1);

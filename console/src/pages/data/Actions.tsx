@@ -18,7 +18,7 @@ import { toJson } from './notation';
 export interface ActionProps {
   source: Source;
   item: Item;
-  /** A newer version of the item was read. */
+  /** Called when a newer version of the item has been read. */
   onNewer: (item: Item) => void;
   onDeleted: (item: Item) => void;
 }
@@ -27,7 +27,7 @@ export function Actions(props: ActionProps & { isDeleted: boolean }): JSX.Elemen
   const container = useRef<HTMLDivElement>(null);
   const wasDeleted = useRef(props.isDeleted);
   useLayoutEffect(() => {
-    // The button that had the focus is gone.
+    // The focused button was removed, so move the focus to its container.
     if (props.isDeleted && !wasDeleted.current) container.current?.focus();
   }, [props.isDeleted]);
   const { content } = props.item;
@@ -44,9 +44,9 @@ export function Actions(props: ActionProps & { isDeleted: boolean }): JSX.Elemen
 }
 
 interface ConditionalWrite {
-  /** The version that the user has seen, on which the change depends. */
+  /** The version that the user has seen, on which the write is conditional. */
   base: Item;
-  /** The version of somebody else, after a change was refused because of it. */
+  /** The concurrently written version, set after a write was rejected because of it. */
   theirs: Item | undefined;
   setBase: (item: Item) => void;
   send: (change: () => Promise<unknown> | undefined) => Promise<void>;
@@ -75,7 +75,7 @@ function useConditionalWrite({ source, item, onNewer }: ActionProps): Conditiona
   return { base, theirs, send, setBase: (seen) => setVersions({ base: seen }) };
 }
 
-/** `acceptLabel` is the text of the button with which the user accepts that version as the one to change. */
+/** Shows the conflicting version. `acceptLabel` labels the button that makes it the new base version. */
 function TheirVersion({ write, acceptLabel }: { write: ConditionalWrite; acceptLabel: string }): JSX.Element | null {
   const { theirs, setBase } = write;
   if (!theirs) return null;
@@ -112,7 +112,7 @@ function Edit(props: ActionProps): JSX.Element {
     if (isReindented) text = inLayoutOf(stored, text);
     if (text === stored) return;
     await write.send(() => source.replace?.(base, text));
-    // The change is made. If it cannot be read back, the row stays as it was until the next refresh.
+    // The write succeeded. If it cannot be read back, the row stays stale until the next refresh.
     await source.read(base.key).then(onNewer, () => undefined);
   };
   const open = (): void => {

@@ -1,5 +1,6 @@
-// An input with autocompletion: arrows select, Enter accepts, Escape closes, and Tab always leaves.
-// The completion of prism-code-editor cannot serve here: it writes `style` attributes, which the page's policy forbids.
+// An input with autocompletion: arrow keys select, Enter accepts, Escape closes, and Tab always leaves the field.
+// prism-code-editor's completion cannot be used: it writes `style` attributes, which the page's Content Security Policy
+// forbids.
 
 import type { JSX } from 'preact';
 import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
@@ -9,7 +10,7 @@ import type { Completion, Option } from './completion';
 interface AutocompleteProps {
   label: string;
   name: string;
-  /** The field shows this whenever it changes. */
+  /** The field is reset to this value whenever it changes. */
   value: string;
   placeholder: string;
   complete: (text: string, caret: number) => Completion;
@@ -82,7 +83,7 @@ function Options(props: {
   useLayoutEffect(() => {
     document.getElementById(`${id}-${active}`)?.scrollIntoView({ block: 'nearest' });
   }, [active]);
-  // The field keeps the focus while the mouse chooses.
+  // Keep the focus in the field when an option is clicked.
   const keepFocus = (event: Event): void => event.preventDefault();
   return (
     <ul id={id} role="listbox" aria-label="Completions" tabIndex={-1} hidden={!options[0]} onMouseDown={keepFocus}>

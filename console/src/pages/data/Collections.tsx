@@ -63,7 +63,7 @@ export function Collections({ path: [, name, part], query }: Route): JSX.Element
   );
 }
 
-/** The registry's collections are listed only if the user asks for that service. */
+/** The registry's collections are listed only if the user filters by that service. */
 function CollectionTable({ collections, owner }: { collections: Collection[]; owner: string }): JSX.Element {
   const shown = collections.filter((collection) => owner || collection.owner !== REGISTRY_SERVICE);
   const hidden = collections.length - shown.length;

@@ -1,4 +1,4 @@
-// Shows what is stored: shortened for a cell of a table, or whole with the colours of JSON.
+// Renders stored content: truncated for a table cell, or in full with JSON syntax highlighting.
 
 import type { JSX } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
@@ -9,14 +9,14 @@ import { jsonError, prettyPrint, tokenize, typeOf, unquote } from './json';
 
 const CELL_LENGTH = 120;
 const FOLDED_LENGTH = 2_000;
-/** Longer JSON has no colours, because an element for each token would make the page slow. */
+/** Longer JSON is not highlighted, because one element per token would make the page slow. */
 export const MAX_HIGHLIGHTED_LENGTH = 50_000;
 
 export function truncate(text: string): string {
   return text.length > CELL_LENGTH ? `${text.slice(0, CELL_LENGTH).toWellFormed()}…` : text;
 }
 
-/** A JSON value in one line. Text has quotes only where it could be taken for something else, as `"12"` could. */
+/** A JSON value on one line. A string is quoted only if it could be mistaken for something else, like `"12"`. */
 export function Brief({ json }: { json: string }): JSX.Element {
   const type = typeOf(json);
   if (type !== 'string') return <code class={`data-${type}`}>{truncate(json)}</code>;
@@ -56,7 +56,7 @@ function highlight(json: string): (JSX.Element | string)[] {
   });
 }
 
-/** Long content is folded at first. */
+/** Shows content in full. Long content is collapsed initially. */
 export function WholeContent({ content }: { content: Content }): JSX.Element {
   const [isUnfolded, setUnfolded] = useState(false);
   const whole = useMemo(() => {

@@ -61,7 +61,7 @@ export function NewNamespace(): JSX.Element {
   );
 }
 
-/** `onDone` gets a sentence that says what was created. */
+/** `onDone` receives a message that says what was created. */
 export function NewItem({ source, onDone }: { source: Source; onDone: (summary: string) => void }): JSX.Element | null {
   const draft = useRef('');
   const { create } = source;

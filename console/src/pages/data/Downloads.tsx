@@ -1,4 +1,4 @@
-// All pages of a list as one file. JSON has the stored text; CSV is made safe to open in a spreadsheet.
+// Downloads all pages of a list as one file. JSON keeps the stored text; CSV is made safe to open in a spreadsheet.
 
 import { ConnectError } from '@connectrpc/connect';
 import type { JSX } from 'preact';
@@ -10,10 +10,10 @@ import { allPages } from '../../shell/api';
 import { toTable } from './notation';
 import { refuse } from './refuse';
 
-/** The file is put together in the page's memory. */
+/** The size limit of a download, which is assembled in memory. */
 const MAX_CHARACTERS = 128 << 20;
 
-/** What a spreadsheet expects where the user lives. */
+/** The CSV separator that spreadsheets expect in the user's locale. */
 const LOCAL_SEPARATOR = (1.5).toLocaleString().includes(',') ? ';' : ',';
 
 interface DownloadsProps {
@@ -89,6 +89,6 @@ function save(fileName: string, content: BlobPart): void {
   anchor.href = URL.createObjectURL(new Blob([content], { type: 'application/octet-stream' }));
   anchor.download = fileName;
   anchor.click();
-  // The browser may read the file later than the click.
+  // Revoke the URL later, since the browser may read the file some time after the click.
   setTimeout(() => URL.revokeObjectURL(anchor.href), 60_000);
 }

@@ -1,4 +1,4 @@
-// The field in which a value is edited. It has none of the editor's key commands, so Tab leaves it as it leaves any field.
+// The value editor. The editor library's key bindings are not installed, so Tab moves the focus as usual.
 
 import 'prism-code-editor/layout.css';
 import 'prism-code-editor/prism/languages/json';
@@ -10,7 +10,7 @@ import { createEditor } from 'prism-code-editor';
 import { MAX_HIGHLIGHTED_LENGTH } from './Content';
 
 interface EditorProps {
-  /** Gives the first text. It is called when the editor appears, so closed dialogs cost nothing. */
+  /** Returns the initial text. It is called when the editor mounts, so closed dialogs cost nothing. */
   initialText: () => string;
   isJson: boolean;
   onInput: (text: string) => void;

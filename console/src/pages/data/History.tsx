@@ -1,4 +1,4 @@
-// Who has changed an item, when, and to what.
+// The change history of an item: who changed it, when, and to what.
 
 import { Code, ConnectError } from '@connectrpc/connect';
 import type { JSX } from 'preact';

@@ -1,4 +1,5 @@
-// The dialog that imports a file into a collection. It shows the first documents, and what was assumed, before it sends any.
+// The dialog that imports a file into a collection. Before importing, it previews the first documents and any
+// assumptions made while parsing.
 
 import type { JSX } from 'preact';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
@@ -16,13 +17,13 @@ import { parseFile, type FileDocument, type ImportSource, type ParsedFile, type 
 import { ObjectTable } from './ObjectTable';
 import { refuse } from './refuse';
 
-/** The node reads the file in its memory, and the page holds the documents. */
+/** The file size limit: the node parses the file in memory, and the page holds all its documents. */
 const MAX_BYTES = 32 << 20;
 const PREVIEW_ROWS = 5;
 
 interface ImportProps {
   collection: Collection;
-  /** Documents were inserted or skipped; also called if the import then failed, or was cancelled. */
+  /** Called if any documents were inserted or skipped, even if the import then failed or was cancelled. */
   onDone: (summary: string, refusals: string[]) => void;
 }
 
@@ -73,7 +74,7 @@ async function allDocuments(source: ImportSource | undefined, signal: AbortSigna
   return parsed.documents;
 }
 
-/** Refuses what need not be sent to the node. */
+/** Rejects oversized and unsupported files without uploading them. */
 function checked(source: ImportSource): ImportSource {
   const { name, size } = source.file;
   if (size > MAX_BYTES) refuse(`The file has more than ${bytes(MAX_BYTES)}: import it with meshstore doc insert.`);

@@ -1,4 +1,4 @@
-// The fields that say what a table itself does not tell: its separator, encoding, conventions and types.
+// Import options that a CSV or TSV file does not state itself: its separator, encoding, conventions and types.
 
 import type { JSX } from 'preact';
 
@@ -107,7 +107,7 @@ function lineNumber(typed: number): number | undefined {
 
 interface ChoiceProps {
   label: string;
-  /** The texts of the values. */
+  /** The label of each value. */
   choices: Record<string, string>;
   value: string | undefined;
   onChange: (value: string | undefined) => void;

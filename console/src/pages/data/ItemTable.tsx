@@ -10,7 +10,7 @@ import { MAX_COLUMNS, gridColumns, type GridColumn, type Item, type Source } fro
 import { pathPart, typeOf, unquote } from './json';
 import { formatOrder, parseFieldList, type Order } from './querySyntax';
 
-/** The field whose heading was just pressed. The sorted table is a new one, and its heading takes the focus back. */
+/** The field whose heading was just clicked. Sorting remounts the table, so the new heading must regain the focus. */
 let fieldToRefocus: string | undefined;
 
 interface ItemTableProps {

@@ -1,5 +1,5 @@
-// Items page by page, as a table or as JSON, with their downloads. Reads are audited, so a page is read once, and again only
-// when the user asks for it. What the user changes is put into the shown page, which stays where it is.
+// A paginated list of items, as a table or as JSON, with downloads. Reads are audited, so a page is read once, and
+// reloaded only on request. The user's edits are applied to the displayed page in place.
 
 import type { ComponentChildren, JSX } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
@@ -18,7 +18,7 @@ import { ItemTable } from './ItemTable';
 const PAGE_SIZE = 50;
 const DOWNLOAD_PAGE_SIZE = 1_000;
 
-/** Reports that items were added: a sentence about them, and why others were not. */
+/** Reports that items were added: a summary, and the reasons why any others were rejected. */
 export type OnAdded = (summary: string, refusals?: string[]) => void;
 
 interface ListingProps {
@@ -27,11 +27,11 @@ interface ListingProps {
   fetcher: (request: PageRequest, call: { signal: AbortSignal }) => Promise<ItemPage>;
   /** Shown instead of a page without items. */
   empty: ComponentChildren;
-  /** Above each page. */
+  /** Rendered above each page. */
   above?: (page: ItemPage) => ComponentChildren;
   /** More buttons that add items. */
   addButtons?: (onAdded: OnAdded) => ComponentChildren;
-  /** The user has changed something, or asks for fresh data. */
+  /** Called when the user has changed something or requests a refresh. */
   onStale?: () => void;
 }
 

@@ -1,4 +1,4 @@
-// JSON objects that are not stored, as a table: the results of a pipeline, or the beginning of a file.
+// A table of JSON objects that are not stored: the results of a pipeline, or the preview of a file.
 
 import type { JSX } from 'preact';
 
@@ -11,13 +11,16 @@ import { members, typeOf } from './json';
 /** Objects that are nested more deeply get no columns of their own. */
 const MAX_DEPTH = 4;
 
-/** A column with the JSON text of each row; empty where a row has none. */
+/** A column with the JSON text of each row; an empty string where a row lacks the member. */
 interface FlatColumn {
   path: string[];
   values: string[];
 }
 
-/** The members of objects, in the order in which they first appear. One that is always an object is split into its own members. */
+/**
+ * One column per member, in order of first appearance. A member that is always an object is flattened into its own
+ * members.
+ */
 function flatColumns(objects: string[], parent: string[] = []): FlatColumn[] {
   const rows = objects.map(members);
   return [...new Set(rows.flatMap((row) => [...row.keys()]))].flatMap((name) => {

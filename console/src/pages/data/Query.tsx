@@ -90,7 +90,7 @@ export function Query(props: QueryProps): JSX.Element {
         <button class="primary">Find</button>
       </form>
       <Listing
-        // Saving a part of a document would drop its other fields.
+        // Disable editing under a projection: saving part of a document would drop its other fields.
         source={projection ? { ...source, replace: undefined } : source}
         addButtons={addButtons}
         queryKey={[filter, sort, projection, reloads]}

@@ -59,10 +59,10 @@ export function State({ query }: Route): JSX.Element {
   );
 }
 
-/** Each value of the configuration takes a call of its own, so its pages are short in downloads, too. */
+/** Each configuration value needs a separate call, so pages are kept short, even for downloads. */
 const PARALLEL_READS = 50;
 
-/** The list of the configuration has only keys, and one may be deleted before its value is read. */
+/** Reads a listed configuration key. The list has only keys, so the value may have been deleted since. */
 function valueOf(key: string): Promise<Item | never[]> {
   return CONFIGURATION.read(key).catch((thrown: unknown) => {
     if (ConnectError.from(thrown).code === Code.NotFound) return [];

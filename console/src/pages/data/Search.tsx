@@ -5,7 +5,7 @@ import { useLayoutEffect, useRef } from 'preact/hooks';
 
 import { currentRoute, hrefWithQuery, navigate } from '../../shell/route';
 
-/** `fields` has the labels, by the names of the query parameters. */
+/** `fields` maps query parameter names to labels. */
 export function Search({ fields }: { fields: Record<string, string> }): JSX.Element {
   const form = useRef<HTMLFormElement>(null);
   const { query } = currentRoute.value;

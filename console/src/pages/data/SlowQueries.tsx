@@ -39,7 +39,7 @@ interface Statistics {
   failures: { nodeId: string; reason: string }[];
 }
 
-/** Each node knows only its own queries. It is an error only if the node that serves the page refuses. */
+/** Fetches from all nodes, since each knows only its own queries. Only a failure of the current node is an error. */
 async function fetchStatistics({ signal }: { signal: AbortSignal }): Promise<Statistics> {
   const others = currentNode.value?.consoles.filter(({ nodeId }) => nodeId !== currentNode.value?.nodeId) ?? [];
   const statistics: Statistics = { responses: [await client(Insight).showQueries({}, { signal })], failures: [] };

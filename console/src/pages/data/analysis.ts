@@ -1,4 +1,4 @@
-// Adds up the statistics of all nodes, and draws the conclusions that `meshstore data analyze` draws.
+// Aggregates the query statistics of all nodes, and draws the same conclusions as `meshstore data analyze`.
 
 import { count, pluralize } from '../../format';
 import type { Collection } from '../../generated/meshstore/v1/broker_pb';
@@ -12,9 +12,9 @@ import { COSTLY_EXAMINED, COSTLY_EXAMINED_PER_RESULT } from './explain';
 import type { Order } from './querySyntax';
 
 export const DAY_MS = 86_400_000n;
-/** Documents a day. Slower growth needs no retention. */
+/** The growth threshold in documents per day. Slower growth needs no retention policy. */
 const FAST_GROWTH = 10_000n;
-/** The service that owns the collections of the contract registry, which the store looks after itself. */
+/** The service that owns the collections of the contract registry, which the store manages itself. */
 export const REGISTRY_SERVICE = 'registry';
 
 export type Shape = QueryShape & { calls: bigint };
@@ -44,7 +44,7 @@ function sum(one: Shape, other: Shape): Shape {
   };
 }
 
-/** One sum for each key, those that took the most time first. */
+/** Sums the shapes by key, and sorts them by total time, highest first. */
 function sumBy(shapes: Shape[], keyOf: (shape: Shape) => string[]): Shape[] {
   const groups = Map.groupBy(shapes, (shape) => JSON.stringify(keyOf(shape)));
   return [...groups.values()].map((group) => group.reduce(sum)).toSorted((a, b) => Number(b.totalUs - a.totalUs));
@@ -99,7 +99,7 @@ export function suggestions(shapes: Shape[], collections: Collection[]): Suggest
   });
 }
 
-/** The usual name of an index. It gets a number if it is taken, because declaring it would replace the other index. */
+/** The default name of an index, with a number appended if it is taken: declaring it would replace the other index. */
 export function unusedIndexName({ indexes }: Collection, fields: Order[]): { name: string; isUsual: boolean } {
   const usual = fields.map(({ field, descending }) => `${field}_${descending ? -1 : 1}`).join('_');
   let name = usual;

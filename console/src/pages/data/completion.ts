@@ -4,13 +4,13 @@ import type { Item } from './items';
 import { isClosing, isOpening, jsonError, members, pathPart, tokenize, typeOf, unquote, type Token } from './json';
 import type { Dialect, Operator } from './querySyntax';
 
-/** Fields by their paths, each with some of its values as JSON texts. */
+/** Fields keyed by path, each with sample values as JSON text. */
 export type Fields = Map<string, { type: string; values: Set<string> }>;
 
 export interface Option {
   label: string;
   detail: string;
-  /** What is typed before and behind the caret. */
+  /** The text to insert before and after the caret. */
   typed: [string, string];
 }
 
@@ -40,7 +40,7 @@ function collectFields(fields: Fields, path: string, json: string, depth: number
   }
 }
 
-/** These fields, and those of the items. */
+/** Returns `known`, extended with the fields found in the items. */
 export function withFieldsOf(known: Fields, items: Item[]): Fields {
   const fields = new Map(known);
   for (const { content } of items.slice(0, LIMITS.items))
@@ -51,7 +51,7 @@ export function withFieldsOf(known: Fields, items: Item[]): Fields {
 /** An open bracket. */
 interface Level {
   bracket: string;
-  /** The field that the conditions in it are about; empty in a whole filter. */
+  /** The field that the conditions inside this bracket apply to; empty at the top level of a filter. */
   field: string;
   /** The member whose value is being typed. */
   name?: string;
@@ -80,7 +80,7 @@ function fieldPathOf({ field, name }: Level): string {
   return namesField(name) ? (field && `${field}.`) + name : field;
 }
 
-/** Closes the brackets that are still open, so that nobody has to type those. */
+/** Appends any missing closing brackets, so that the user need not type them. */
 export function closeBrackets(filter: string): string {
   const missing = openLevels(tokenize(filter)).map(({ bracket }) => (bracket === '{' ? '}' : ']'));
   return filter.trim() + missing.toReversed().join('');
@@ -114,7 +114,7 @@ function optionsAt(open: Level[], fields: Fields, dialect: Dialect): Option[] {
   return values.length > 5 ? [...operators, ...values] : [...values, ...operators];
 }
 
-/** The options that contain the word, those that begin with it first. */
+/** The options that contain the word, prefix matches first. */
 function matching(options: Option[], word: string): Option[] {
   const rank = ({ label }: Option): number => {
     const text = label.toLowerCase().replace(/^"/, '');
@@ -125,7 +125,7 @@ function matching(options: Option[], word: string): Option[] {
   return found.toSorted((one, other) => rank(one) - rank(other)).slice(0, LIMITS.options);
 }
 
-/** What belongs to a string behind the caret, by its opening quote. */
+/** For each opening quote, matches the rest of the string after the caret. */
 const REST_OF_STRING: Record<string, RegExp> = { '"': /^[^"{}[\]:,]*"/, "'": /^[^'{}[\]:,]*'/ };
 
 export function completeFilter(text: string, caret: number, fields: Fields, dialect: Dialect): Completion {

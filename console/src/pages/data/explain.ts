@@ -3,7 +3,7 @@
 import { pluralize } from '../../format';
 import type { QueryExplanation } from '../../generated/meshstore/v1/storage_pb';
 
-/** Queries that examine fewer items are fast enough. The same bounds as in `meshstore data analyze`. */
+/** Queries that examine fewer items are fast enough. Both thresholds match `meshstore data analyze`. */
 export const COSTLY_EXAMINED = 100n;
 /** Queries that examine fewer items for each result have a suitable index. */
 export const COSTLY_EXAMINED_PER_RESULT = 10n;

@@ -1,4 +1,4 @@
-// Inserts the documents of a file part by part.
+// Inserts the documents of a file in batches.
 
 import { Code, ConnectError } from '@connectrpc/connect';
 
@@ -11,7 +11,7 @@ const PART_BYTES = 1 << 20;
 
 type Insert = (documentsJson: string[]) => Promise<{ results: InsertResult[] }>;
 
-/** An import under way. After a failure it goes on where it stopped, so that no acknowledged part is sent twice. */
+/** An import in progress. After a failure it resumes where it stopped, so no acknowledged batch is sent twice. */
 export class Insertion {
   /** How many documents were inserted or skipped. */
   done = 0;

@@ -1,4 +1,4 @@
-// What documents, values, messages, state and configuration have in common, so that one list shows and changes them all.
+// A common model of documents, values, messages, state and configuration, so that one list can show and edit them all.
 
 import { base64Encode } from '@bufbuild/protobuf/wire';
 
@@ -9,7 +9,7 @@ import type { Order } from './querySyntax';
 export type Content =
   | { kind: 'json' | 'text'; text: string }
   | { kind: 'bytes'; data: Uint8Array }
-  /** Too large to come with a list. `command` fetches it. */
+  /** Too large to be included in a list response. `command` is the CLI command that fetches it. */
   | { kind: 'large'; size: bigint; command: string };
 
 export interface Item {
@@ -20,7 +20,7 @@ export interface Item {
   version: bigint;
   updatedAtMs: bigint;
   lease?: bigint;
-  /** More that belongs to it, such as the sender of a message: names with JSON texts. */
+  /** Additional attributes, such as the sender of a message, as pairs of name and JSON text. */
   envelope?: [string, string][];
 }
 
@@ -36,18 +36,18 @@ export interface ItemPage {
 export interface Source {
   /** The name of the list, and of its downloads. */
   name: string;
-  /** As `meshstore history` names it. */
+  /** The name of this source in `meshstore history`. */
   historyTarget: string;
   noun: 'document' | 'value' | 'message';
   keyName: string;
   contentName: string;
-  /** The members of objects are columns of their own. */
+  /** Whether each member of an object gets its own column. */
   hasMemberColumns?: boolean;
   /** Side effects of a deletion, for its dialog. */
   deleteNote?: string;
-  /** What to type for a new item. */
+  /** A hint for the dialog that creates an item. */
   createNote?: string;
-  /** Returns the key; a document has its own in the text. Fails with `AlreadyExists` if the key is taken. */
+  /** Creates an item and returns its key; a document's key comes from its text. Fails with `AlreadyExists` if taken. */
   create?: (text: string, key: string) => Promise<string>;
   read: (key: string) => Promise<Item>;
   replace?: (item: Item, text: string) => Promise<unknown>;
@@ -78,7 +78,7 @@ function contentJson(content: Content): string {
   return content.kind === 'json' ? content.text.trim() : JSON.stringify(content.text);
 }
 
-/** An item as an object of a download. */
+/** An item as a JSON object, for a download. */
 export function itemJson({ noun }: Source, { key, envelope = [], content }: Item): string {
   if (noun === 'document') return contentJson(content);
   const keyName = noun === 'message' ? 'id' : 'key';

@@ -1,5 +1,5 @@
-// Stored JSON as text. Parsing it and writing it again would change numbers, escapes and the order of members, so
-// everything here only cuts the text into tokens and moves those.
+// Operations on stored JSON text. Parsing and re-serialising it would change numbers, escapes and member order, so
+// everything here works on tokens.
 
 import { diffArrays } from 'diff';
 
@@ -7,7 +7,7 @@ import { refuse } from './refuse';
 
 export interface Token {
   text: string;
-  /** Where it begins. */
+  /** The token's offset in the text. */
   at: number;
 }
 
@@ -20,7 +20,7 @@ const MAX_INDENTS = 32;
 /** With more changed tokens than this, the layout is not preserved: the diff would take seconds. */
 const MAX_EDITS = 2_000;
 
-/** Also cuts text that is not yet valid, such as a filter while it is typed in the notation of mongosh. */
+/** Also accepts text that is not valid JSON, such as a partly typed filter in mongosh syntax. */
 export function tokenize(json: string): Token[] {
   return Array.from(json.matchAll(TOKEN), (match) => ({ text: match[0], at: match.index }));
 }
@@ -83,7 +83,7 @@ export function objectOf(parts: Iterable<[string, string]>): string {
   return `{${Array.from(parts, ([name, json]) => `${JSON.stringify(name)}:${json}`).join(',')}}`;
 }
 
-/** The name of a member as a part of a path, in which dots separate. */
+/** Escapes a member name for use as a segment of a dot-separated path. */
 export function pathPart(name: string): string {
   return name.replace(/[.\\]/g, '\\$&');
 }
@@ -104,7 +104,7 @@ export function prettyPrint(json: string): string {
   return parts.join('');
 }
 
-/** The tokens of `edited` in the layout of `stored`: each token that has stayed keeps the white space before it. */
+/** Formats `edited` like `stored`: each unchanged token keeps the whitespace before it. */
 export function inLayoutOf(stored: string, edited: string): string {
   const old = tokenize(stored);
   const wanted = tokenize(edited).map(({ text }) => text);

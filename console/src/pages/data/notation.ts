@@ -8,7 +8,7 @@ import { jsonError } from './json';
 
 type Call = { signal?: AbortSignal };
 
-/** What a table itself does not tell, as the CLI's options of these names take it. What is left out is detected. */
+/** Parsing options for a table file, with the same meaning as in the CLI. Omitted options are auto-detected. */
 export interface ReadOptions {
   separator?: string;
   encoding?: string;
@@ -16,7 +16,7 @@ export interface ReadOptions {
   decimal?: string;
   dates?: string;
   utcOffset?: string;
-  /** By the names in the header. */
+  /** Column types, keyed by the column names in the header. */
   types?: Map<string, string | undefined>;
 }
 
@@ -35,11 +35,11 @@ export interface ParsedFile {
   isTable: boolean;
   /** The names of the columns, if the header could be read. */
   titles: string[];
-  /** The number of all its documents. */
+  /** The total number of documents in the file. */
   count: number;
-  /** None if there is an error. */
+  /** Empty if there is an error. */
   documents: FileDocument[];
-  /** What was assumed, for the user to check. */
+  /** Assumptions made while parsing, for the user to check. */
   notes: string[];
   error: string | null;
 }
@@ -55,13 +55,13 @@ async function convert(conversion: string, parameters: object, content: BlobPart
   throw errorFromJson(await response.json().catch(() => null), undefined, fromProxy);
 }
 
-/** The JSON of one value. A blank text stays as it is. `field` names the text in errors, such as `filter`. */
+/** Converts mongosh syntax to JSON. Blank text is unchanged. `field` names the text in errors, such as `filter`. */
 export async function toJson(field: string, text: string, call: Call = {}): Promise<string> {
   if (!text.trim() || !jsonError(text)) return text;
   return (await convert('mongosh', { field }, [text], call)).text();
 }
 
-/** Checks a whole file, and returns its documents; with `limit` only the first. */
+/** Validates a whole file, and returns its documents, or only the first `limit` of them. */
 export async function parseFile(source: ImportSource, call: Call, limit?: number): Promise<ParsedFile> {
   const { file, schemaJson, options } = source;
   const types = [...(options.types ?? [])].flatMap(([title, type]) => (type ? `${title}=${type}` : []));
@@ -70,7 +70,10 @@ export async function parseFile(source: ImportSource, call: Call, limit?: number
   return { ...(JSON.parse(summary) as ParsedFile), documents: documents.map((line) => JSON.parse(line)) };
 }
 
-/** JSON objects as a table that is safe to open in a spreadsheet. Between semicolons, numbers have a decimal comma. */
+/**
+ * Converts JSON objects to a table that is safe to open in a spreadsheet. With semicolons as the separator, numbers
+ * have a decimal comma.
+ */
 export async function toTable(objects: string[], separator: string, call: Call): Promise<Blob> {
   const lines = objects.map((json) => `${json.replace(/[\r\n]/g, ' ')}\n`);
   return (await convert('export', { separator }, [lines.join('')], call)).blob();

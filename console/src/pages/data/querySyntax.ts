@@ -1,5 +1,5 @@
-// Filters, sort orders and projections as people type them. Values in namespaces are filtered in the notation of documents, so that the
-// page has only one.
+// Filters, sort orders and projections as users type them. Namespace values use the same filter syntax as documents, so
+// that the page has only one syntax.
 
 import type { MessageInitShape } from '@bufbuild/protobuf';
 
@@ -18,7 +18,7 @@ export interface Order {
 export interface Operator {
   name: string;
   meaning: string;
-  /** What is typed before and behind the caret for its value. */
+  /** The text to insert before and after the caret for the operator's value. */
   around?: [string, string];
 }
 
@@ -112,7 +112,7 @@ export function formatOrder(order: Order[]): string {
   return order.map(({ field, descending }) => (descending ? `-${field}` : field)).join(',');
 }
 
-/** The filter of the service Storage for a typed one. Throws `InvalidArgument`. */
+/** Converts a filter that the user typed to a filter of the Storage service. Throws `InvalidArgument`. */
 export async function valueFilter(text: string): Promise<Filter | undefined> {
   if (!text) return undefined;
   const matches = { operator: FilterOperator.MATCHES, valueJson: await toJson('filter', text) };

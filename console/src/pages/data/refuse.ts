@@ -1,4 +1,4 @@
-// Mistakes in what the user typed or chose. They are shown like the node's own refusals, and never retried.
+// Throws an error for invalid user input. It is shown like an error from the node, and never retried.
 
 import { Code, ConnectError } from '@connectrpc/connect';
 

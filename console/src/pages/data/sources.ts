@@ -1,4 +1,5 @@
-// The calls that create, read, replace and delete each kind of item. Every change has the revision that was read as its condition.
+// The calls that create, read, replace and delete each kind of item. Every change is conditional on the revision that
+// was read.
 
 import type { MessageInitShape } from '@bufbuild/protobuf';
 import { Code, ConnectError } from '@connectrpc/connect';
@@ -109,7 +110,9 @@ export function values(namespace: string): Source {
   };
 }
 
-/** Makes the change, or without one deletes the record. Only a transaction takes a condition on these records. */
+/**
+ * Applies `change`, or deletes the record if it is omitted. Only a transaction supports conditions on these records.
+ */
 async function transact(kind: RecordKind, item: Pick<Item, 'key' | 'revision'>, change?: Change): Promise<void> {
   const record = { record: { case: kind, value: item.key } };
   const { succeeded } = await client(Mesh).transact({

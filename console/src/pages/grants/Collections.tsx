@@ -23,7 +23,7 @@ import {
   textOf,
 } from './fields';
 
-/** The grants of each collection take a call of their own. */
+/** The page size. It is small because listing each collection's grants takes a separate call. */
 const COLLECTIONS_SHOWN = 20;
 const GRANTEES_SHOWN = 5;
 

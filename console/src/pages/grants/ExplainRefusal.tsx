@@ -1,4 +1,4 @@
-// Why somebody was refused: whether the call is allowed now, and all rules of the caller.
+// Explains a denied call: whether it is allowed now, and all of the caller's rules.
 
 import type { JSX } from 'preact';
 
@@ -14,7 +14,7 @@ import { hrefOf, type Route } from '../../shell/route';
 import { HELD_RULE_COLUMNS } from './fields';
 import { Grant } from './Rules';
 
-/** Each includes those before it. */
+/** Each permission includes those before it. */
 const PERMISSIONS = ['read', 'write', 'admin'];
 
 function splitRule(rule: string): [permission: string, resource: string] {

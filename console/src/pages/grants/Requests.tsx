@@ -1,4 +1,4 @@
-// Requests of services for access to the collections of others, and the decision on them.
+// Requests by services for access to other services' collections, with actions to approve or deny them.
 
 import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';

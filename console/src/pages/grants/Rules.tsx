@@ -54,7 +54,7 @@ export function Rules(route: Route): JSX.Element {
 
 interface GrantProps {
   label: string;
-  /** What the fields hold at first. */
+  /** The initial values of the fields `to` and `granted`. */
   to: string;
   granted: string;
   onDone: () => void;

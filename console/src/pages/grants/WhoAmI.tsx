@@ -1,4 +1,4 @@
-// Who the user is to the cluster, why, and with which rules.
+// The user's identity in the cluster, how it was established, and the rules that apply to it.
 
 import { Fragment, type ComponentChildren, type JSX } from 'preact';
 
@@ -16,7 +16,7 @@ const METHODS = new Map([
   ['token', 'a token of this cluster'],
   ['jwt', 'a JWT'],
 ]);
-/** A longer list of groups is folded, so that the rules stay in sight. */
+/** A longer list of groups is collapsed, so that the rules stay visible. */
 const MAX_UNFOLDED_GROUPS = 10;
 
 export function WhoAmI(): JSX.Element {

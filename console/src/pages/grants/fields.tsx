@@ -1,4 +1,4 @@
-// What the dialogs and tables of grants have in common: fields, and how long a grant lasts.
+// Form fields and table columns shared by the grant dialogs and tables.
 
 import type { JSX } from 'preact';
 
@@ -48,7 +48,7 @@ export function LifetimeField(): JSX.Element {
   );
 }
 
-/** The field `permission`, which begins with `first`. */
+/** The field `permission`, with `first` listed first and preselected. */
 export function PermissionField({ first }: { first: Permission }): JSX.Element {
   const others = [Permission.READ, Permission.WRITE, Permission.ADMIN].filter((one) => one !== first);
   return (

@@ -1,4 +1,4 @@
-// The page Grants, for access control (RBAC): who may do what, who asks for more, and why somebody was refused.
+// The Grants page, for access control (RBAC): permissions, access requests, and why a call was denied.
 
 import './grants.css';
 

@@ -1,4 +1,5 @@
-// Consumers and rates. Only the leader knows them, so they are read apart from the counts, which are shown without them.
+// Consumer counts and rates. Only the leader knows them, so they are fetched separately from the message counts, which
+// can be shown without them.
 
 import { Code } from '@connectrpc/connect';
 import type { JSX } from 'preact';
@@ -9,10 +10,10 @@ import { client } from '../../shell/api';
 import { useRead, type Read } from '../../shell/read';
 import { EVERY_MS } from './Counts';
 
-/** The mailboxes that were consumed in the last minute, by their names. */
+/** The mailboxes that were consumed in the last minute, keyed by name. */
 export type Activity = Map<string, MailboxActivity>;
 
-/** How to show each figure, by its title. A mailbox without an entry is idle. */
+/** The formatter of each figure, keyed by title. A mailbox without an activity entry is idle. */
 const FIGURES: Record<string, (activity: MailboxActivity | undefined) => string> = {
   Consumers: (activity) => count(activity?.consumers ?? 0),
   'Delivered/s': (activity) => rounded(activity?.deliveriesPerSecond ?? 0),
@@ -22,7 +23,7 @@ const FIGURES: Record<string, (activity: MailboxActivity | undefined) => string>
 
 export const ACTIVITY_TITLES = Object.keys(FIGURES);
 
-/** After an error there is no value: old rates would pass for current ones. */
+/** Polls mailbox activity. After an error there is no value, since stale rates would be mistaken for current ones. */
 export function useActivity(prefix: string): Read<Activity> {
   const fetcher = async (call: { signal: AbortSignal }): Promise<Activity> => {
     const { mailboxes } = await client(Mailbox).listActivity({ prefix }, call);
@@ -32,7 +33,7 @@ export function useActivity(prefix: string): Read<Activity> {
   return read.error ? { ...read, value: undefined } : read;
 }
 
-/** The figures of a mailbox by their titles; dashes while they are not known. */
+/** The figures of a mailbox, keyed by title; dashes while they are unknown. */
 export function activityFiguresOf(mailbox: string, activity: Activity | undefined): Record<string, string> {
   return Object.fromEntries(
     Object.entries(FIGURES).map(([title, figure]) => [title, activity ? figure(activity.get(mailbox)) : '–']),

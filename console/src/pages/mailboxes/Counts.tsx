@@ -5,7 +5,7 @@ import type { JSX } from 'preact';
 import { count, duration } from '../../format';
 import type { DiscardedMail, MailboxStatus } from '../../generated/meshstore/v1/mailbox_pb';
 
-/** Counts are polled, since claims and delays are no changes that a watch shows. */
+/** Counts are polled, since watches do not report claims and delays. */
 export const EVERY_MS = 2_000;
 
 type MessageCounts = Pick<MailboxStatus, 'ready' | 'claimed' | 'delayed' | 'deadLetters' | 'oldestAgeMs'> &
@@ -16,7 +16,7 @@ export function ageOf({ oldestAgeMs }: MessageCounts): string {
   return oldestAgeMs > 0n ? duration(oldestAgeMs) : '–';
 }
 
-/** The counts by their titles. Blocked messages are among the delayed ones, and the totals of all mailboxes lack their number. */
+/** The counts, keyed by title. `Blocked` is a subset of `Delayed`, and is not available for the overall totals. */
 export function figuresOf(counts: MessageCounts): Record<string, string> {
   const { ready, claimed, delayed, blocked, deadLetters } = counts;
   return {
@@ -30,7 +30,7 @@ export function figuresOf(counts: MessageCounts): Record<string, string> {
   };
 }
 
-/** The counters of the messages that no consumer will get, by their titles. */
+/** The counters of discarded messages, keyed by title. */
 export function discardedFiguresOf(discarded: DiscardedMail | undefined): Record<string, string> {
   const { dropped = 0, expired = 0, missed = 0 } = discarded ?? {};
   return { Dropped: count(dropped), Expired: count(expired), Missed: count(missed) };

@@ -1,11 +1,11 @@
-// What the envelope of a message says.
+// Shows the fields of a message's envelope.
 
 import type { JSX } from 'preact';
 
 import { count, time } from '../../format';
 import type { Envelope } from '../../generated/meshstore/v1/mailbox_pb';
 
-/** The latest time that a `Date` can hold. A sender may name any. */
+/** The latest time that a `Date` can hold. A sender may set a later expiry. */
 const LATEST_DATE_MS = 8_640_000_000_000_000n;
 
 function hopsOf({ hops, hopLimit }: Envelope): string {

@@ -1,4 +1,4 @@
-// One mailbox: its counts, activity, settings and subscriptions, and its dead letters, which can be sent back.
+// One mailbox: its counts, activity, settings and subscriptions, and its dead letters, which can be redriven.
 
 import type { JSX } from 'preact';
 
@@ -116,7 +116,7 @@ function Settings({ settings }: { settings: MailboxSettings | undefined }): JSX.
   );
 }
 
-/** Leaves the messages that arrive meanwhile, so that it ends however fast they come. */
+/** Purges a mailbox. Messages that arrive meanwhile are kept, so the loop ends however fast they arrive. */
 async function purge(mailbox: string, { deadLettersOnly = false } = {}): Promise<void> {
   let untilRevision = 0n;
   for (;;) {

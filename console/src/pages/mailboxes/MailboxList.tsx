@@ -1,4 +1,4 @@
-// The mailboxes that have messages or activity. One that is consumed as fast as it fills has only the latter.
+// The mailboxes that have messages or activity. A mailbox that is consumed as fast as it fills has only activity.
 
 import { create } from '@bufbuild/protobuf';
 import type { JSX } from 'preact';
@@ -30,7 +30,7 @@ const COLUMNS: Column<MailboxStatus>[] = [
   { title: 'Oldest', cell: ageOf, isNumber: true },
 ];
 
-/** Where a page begins. The node's cursor is opaque, so the last name of the previous page goes with it. */
+/** Where a page begins. The node's cursor is opaque, so the last name on the previous page is stored alongside it. */
 interface PageStart {
   cursor: string;
   after: string;

@@ -24,7 +24,7 @@ const COLUMNS: Column<Subscription>[] = [
 ];
 
 interface SubscriptionsProps {
-  /** Absent: those of all mailboxes. */
+  /** If absent, the subscriptions of all mailboxes are shown. */
   mailbox?: string;
   reloadOn: unknown;
 }

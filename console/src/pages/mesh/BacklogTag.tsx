@@ -10,14 +10,14 @@ const HEIGHT = 15;
 const ICON_WIDTH = 15;
 const COMPACT = new Intl.NumberFormat('en', { notation: 'compact' });
 
-/** An envelope, a P and a cross. */
+/** SVG paths of an envelope, a P and a cross. */
 const ICONS: Record<keyof Backlog, string> = {
   waiting: 'M-4-3h8v6h-8zl4 3.5 4-3.5',
   parked: 'M-2 3.5v-7h2.5a2 2 0 0 1 0 4H-2',
   dead: 'M-2.8-2.8l5.6 5.6m0-5.6l-5.6 5.6',
 };
 
-/** Begins at x = 0. Without text it is the symbol for the legend. */
+/** One segment of a tag, drawn from x = 0. Without text it serves as the legend symbol. */
 export function BacklogSegment({ kind, text = '' }: { kind: keyof Backlog; text?: string }): JSX.Element {
   const width = segmentWidth(text);
   return (
@@ -41,7 +41,7 @@ export interface BacklogOwner {
   radius: number;
 }
 
-/** Unlike a name, a tag is drawn even where there is no space for it. */
+/** Renders a backlog tag. Unlike a name label, it is drawn even if it overlaps others. */
 export function backlogTag({ key, backlog, position, radius }: BacklogOwner, placer: LabelPlacer): JSX.Element {
   let width = 0;
   const segments = kindsIn(backlog).map((kind) => {

@@ -1,4 +1,5 @@
-// Closed groups of nodes on the map: a bubble with a name, a count, and a ring that shows the share that is present.
+// Collapsed groups of nodes on the map: a bubble with a name, a count, and a ring that shows the share of present
+// nodes.
 
 import type { JSX } from 'preact';
 

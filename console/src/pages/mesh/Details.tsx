@@ -59,7 +59,7 @@ function Heading({ kind, isAbsent, children }: { kind: string; isAbsent?: boolea
 }
 
 interface FactListProps {
-  /** These come first. */
+  /** Observed facts, which are listed first. */
   observed: Record<string, ComponentChildren>;
   facts: Facts;
   more: Record<string, ComponentChildren>;
@@ -193,7 +193,7 @@ export function Figures({ figures }: { figures: Record<string, string> }): JSX.E
   );
 }
 
-/** The latency of a hop is the reported one if there is one, as in `Presence.Paths`. */
+/** Lists the hops of a path. As in `Presence.Paths`, reported latency takes precedence over configured latency. */
 function Hops({
   path: { nodes, links },
   observed,

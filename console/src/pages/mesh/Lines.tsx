@@ -11,13 +11,13 @@ import { linkStateOf } from './presence';
 import { selectionHref, type Scene } from './scene';
 import { LINK_STATE_LABELS } from './widgets';
 
-/** More routes than these make the map slow, and grey all over. */
+/** The maximum number of routes drawn. More would make the map slow and unreadable. */
 export const MAX_LINES = 2_000;
 
 /** Start, control point and end of a quadratic curve. */
 export type Curve = [Point, Point, Point];
 
-/** With more nodes than these a route cannot avoid them anyway. */
+/** With more nodes than this, routes do not try to avoid them, since that is no longer possible. */
 const MAX_AVOIDED = 80;
 const CLEARANCE = 13;
 
@@ -31,8 +31,8 @@ export function curveOf(link: Link, positions: Positions): Curve {
 }
 
 /**
- * A route for both ways bows upwards, unless it would then seem to stop at a node that it only passes. A route for one way bows
- * to its left, so that the way back is a line of its own.
+ * A bidirectional route curves upwards, unless it would then appear to end at a node that it only passes. A one-way
+ * route curves to its left, so that the reverse route is a separate line.
  */
 function computeCurve({ source, target, info }: Link, positions: Positions): Curve {
   const from = positions.get(source.id) ?? [0, 0];
@@ -50,7 +50,7 @@ function computeCurve({ source, target, info }: Link, positions: Positions): Cur
   return choices.reduce((best, choice) => (choice.penalty < best.penalty ? choice : best)).curve;
 }
 
-/** The point of a curve at a share of its way, from 0 to 1. */
+/** The point on a curve at the parameter `share`, from 0 to 1. */
 export function pointOnCurve([from, control, to]: Curve, share: number): Point {
   const at = (axis: 0 | 1): number =>
     (1 - share) ** 2 * from[axis] + 2 * share * (1 - share) * control[axis] + share ** 2 * to[axis];
@@ -97,7 +97,7 @@ export function drawnLinks(
     .slice(0, MAX_LINES);
 }
 
-/** The nodes of each region, by its name. */
+/** Groups nodes by region name. */
 export function byRegion(nodes: Node[]): Map<string, Node[]> {
   const placed = withoutAbsent(nodes).filter(({ region }) => region);
   return Map.groupBy(placed, ({ region }) => region?.regionName ?? '');

@@ -70,11 +70,11 @@ interface ListingProps<Row> {
   rows: Row[];
   columns: (Column<Row> | false)[];
   rowKey: (row: Row) => string;
-  /** The text in which the user searches. */
+  /** The text of a row that the search matches against. */
   searchText: (row: Row) => string;
 }
 
-/** A table with a search field, which grows on demand. It can be sorted once it has all its rows. */
+/** A searchable table that shows more rows on demand. It is sortable only once all its rows are shown. */
 function Listing<Row>({ label, rows, columns, rowKey, searchText }: ListingProps<Row>): JSX.Element {
   const [search, setSearch] = useState('');
   const [limit, setLimit] = useState(INITIAL_ROWS);

@@ -39,7 +39,9 @@ const SHAPES: Partial<Record<NodeStyle, string>> = {
   bad: 'M-.4-.4l.8.8m0-.8l-.8.8',
 };
 
-/** A missing engine matters most, then trouble with a node, then the revision that it has applied. */
+/**
+ * The marker style of a node. In order of priority: a missing engine, a problem with the node, its applied revision.
+ */
 export function styleOf(node: Node, scene: Scene): NodeStyle {
   const { reports, observed } = scene;
   const absence = observedAbsence(node, scene);
@@ -308,7 +310,7 @@ function costLabel(
   const signs = [link.mark && MARK_SIGNS[link.mark], tone === 'bad' && '✕', tone === 'warning' && '▲'].filter(Boolean);
   const text = [...signs, isDown ? state : decimal(link.info.cost)].join(' ');
   const width = widthOf(text, 9.5) + 8;
-  // A short line would vanish under its cost.
+  // Omit the label if it would hide a short line.
   const length = Math.hypot(curve[0][0] - curve[2][0], curve[0][1] - curve[2][1]);
   if (length < width + 44 && !isHighlighted && signs.length === 0) return undefined;
   const choices = [0.5, 0.4, 0.6, 0.3, 0.15, 0.85].map((share) => pointOnCurve(curve, share));
@@ -332,7 +334,7 @@ function arrow(link: Link, curve: Curve): JSX.Element {
   );
 }
 
-/** Names a node that is out of view, where a route to it leaves the map, or else in its direction. */
+/** Labels an off-screen node where a route to it leaves the viewport, or else at the edge in its direction. */
 function pointer(
   node: Node,
   scene: Scene,

@@ -74,7 +74,7 @@ function Viewport({ scene, basemap }: { scene: Scene; basemap: Basemap }): JSX.E
 
   const open = ({ main, groups: members, nodes }: Bubble): void => {
     const scale = camera.transform.k;
-    // Groups that share a bubble first move apart.
+    // If several groups share the bubble, first zoom in to separate them.
     camera.show(pointsOf(nodes), members.length > 1 ? [1.5 * scale, 4 * scale] : openScales(main));
     if (members.length === 1 && main.region) navigate(selectionHref({ region: main.region }));
   };

@@ -10,7 +10,7 @@ import { countPresent, instancesOn, isDrained, linkStateOf, observedAbsence, typ
 import type { Scene } from './scene';
 import { BacklogBadges, NodeLink, NodeLinks, PresenceBadge, RouteLink } from './widgets';
 
-/** The tables under the map have the rest. */
+/** The maximum number of rows per section. The tables under the map have the rest. */
 const MAX_ROWS = 4;
 
 export function Engines({ scene }: { scene: Scene }): JSX.Element | null {

@@ -20,7 +20,8 @@ export function Panel({ scene, query }: { scene: Scene; query: URLSearchParams }
   const selectionKey = SELECTION_PARAMETERS.map((kind) => query.get(kind)).join();
   const panel = useRef<HTMLElement>(null);
   const last = useRef(selectionKey);
-  // Take the focus: a selection made in a table shows up here, perhaps off screen, and a link in the panel vanishes when clicked.
+  // Move the focus here: a selection made in a table appears in this panel, perhaps off screen, and a link in the panel
+  // disappears when clicked.
   useEffect(() => {
     const isOnMap = document.activeElement?.closest('.mesh-chart, .mesh-time');
     if (last.current !== selectionKey && !isOnMap) panel.current?.focus();
@@ -113,7 +114,7 @@ function Overview({ scene }: { scene: Scene }): JSX.Element {
   );
 }
 
-/** The nodes by the revision that they have applied, the newest first. */
+/** The nodes grouped by applied revision, newest first. */
 function Rollout({ scene: { network, reports }, revision }: { scene: Scene; revision: bigint }): JSX.Element {
   const nodes = withoutAbsent(network.nodes);
   const groups = [...Map.groupBy(nodes, ({ id }) => reports.get(id)?.revision ?? 0n)].toSorted(([one], [other]) =>

@@ -6,7 +6,7 @@ import { navigate } from '../../shell/route';
 import { withoutAbsent } from './network';
 import { selectionHref, type Scene } from './scene';
 
-/** Begins with the path or the node that is selected. */
+/** The initial values come from the selected path or node. */
 export function PathForm({ scene }: { scene: Scene }): JSX.Element | null {
   const { network, loads, routingTable, selection } = scene;
   const nodes = withoutAbsent(network.nodes);

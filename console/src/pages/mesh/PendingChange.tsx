@@ -1,4 +1,4 @@
-// A change that awaits confirmation (commit confirmed): its countdown, and the buttons that confirm it or take it back.
+// A change that awaits confirmation (commit confirmed): its countdown, and the buttons that confirm or reject it.
 
 import type { JSX } from 'preact';
 import { useEffect, useMemo, useState } from 'preact/hooks';
@@ -123,7 +123,7 @@ export function PendingChange({ history, step, onDone }: PendingChangeProps): JS
   );
 }
 
-/** Counts by the clock of the browser. The leader decides by its own. */
+/** Counts down by the browser's clock. The actual timeout is decided by the leader's clock. */
 function Countdown({ step: { atMs, cause } }: { step: Step }): JSX.Element {
   const [nowMs, setNowMs] = useState(Date.now());
   useEffect(() => {

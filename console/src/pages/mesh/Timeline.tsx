@@ -7,7 +7,7 @@ import { navigate } from '../../shell/route';
 import { causeOf, type Step } from './history';
 import { revisionHref, type Scene } from './scene';
 
-/** The line shows so many changes at once. */
+/** How many stops the slider shows at once. */
 const WINDOW = 60;
 const KEYS: Record<string, number> = {
   ArrowLeft: -1,
@@ -20,7 +20,10 @@ const KEYS: Record<string, number> = {
   End: Infinity,
 };
 
-/** Where each stop is, in percent. Gaps grow with the logarithm of the time, so that a burst and a quiet month both show. */
+/**
+ * The position of each stop, in percent. Gaps grow with the logarithm of the elapsed time, so that both a burst and a
+ * quiet month are visible.
+ */
 function positionsOf(stops: (Step | undefined)[]): number[] {
   let sum = 0;
   const sums = stops.map((stop, index) => {

@@ -16,7 +16,7 @@ const MAX_PAGES = 5;
 export interface Basemap {
   outline: Outline | undefined;
   positions: Positions;
-  /** The nodes without coordinates, whose position on the land means nothing. */
+  /** The nodes without coordinates, whose position on the map has no geographic meaning. */
   unplaced: Set<string>;
 }
 
@@ -25,7 +25,7 @@ function pointOf({ longitude, latitude }: { longitude?: unknown; latitude?: unkn
   return Math.abs(longitude) <= 180 && Math.abs(latitude) <= 90 ? [longitude, latitude] : undefined;
 }
 
-/** The coordinates that nodes have saved in their state, by its key. */
+/** The coordinates that nodes have saved in their state, keyed by the state's `nodeId`. */
 async function fetchStateCoordinates(call: { signal: AbortSignal }): Promise<Positions> {
   const positions: Positions = new Map();
   let cursor = '';
@@ -65,7 +65,7 @@ export function useBasemap({ network, now, steps, meshId, addresses }: Scene): B
   });
   const isKnown = stateCoordinates.value !== undefined || stateCoordinates.error !== undefined;
   const coordinates = coordinatesOf(isKnown ? nodes : [], stateCoordinates.value, addresses);
-  // The projection is chosen once, so that the land does not turn when a node joins.
+  // The projection is chosen once, so that the map does not rotate when a node joins.
   const hasCoordinates = coordinates.size > 0;
   const projection = useMemo(
     () => (hasCoordinates ? projectionFor([...coordinates.values()]) : undefined),

@@ -7,7 +7,7 @@ import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
 
 import type { Point } from './layout';
 
-/** The least and the greatest scale. */
+/** The minimum and maximum scale. */
 export type Scales = [number, number];
 
 export interface Camera {
@@ -15,7 +15,7 @@ export interface Camera {
   size: Point;
   transform: ZoomTransform;
   zoomBy: (factor: number) => void;
-  /** Fills the map with these points, as far as the range of scales allows. */
+  /** Fits these points into the viewport, within the range of scales. */
   show: (points: Point[], scales?: Scales) => void;
   onKeyDown: (event: KeyboardEvent) => void;
 }
@@ -40,14 +40,14 @@ function transformToFit(points: Point[], [width, height]: Point, [least, greates
     .translate(-(left + right) / 2, -(top + bottom) / 2);
 }
 
-/** The wheel and one finger scroll the page, unless the map has the focus. */
+/** Whether an event should pan or zoom. The wheel and one finger scroll the page, unless the map has the focus. */
 function isForMap(event: MouseEvent | TouchEvent): boolean {
   const hasFocus = event.currentTarget === document.activeElement;
   if ('touches' in event) return hasFocus || event.touches.length > 1;
   return event.type === 'wheel' ? hasFocus || event.ctrlKey : event.button === 0;
 }
 
-/** Begins with `homePoints` in view, and keeps what it was last told to show in view when the map is resized. */
+/** Starts with `homePoints` in view. On resize, it keeps the points last passed to `show` in view. */
 export function useCamera(element: RefObject<HTMLDivElement | null>, homePoints: Point[]): Camera {
   const [view, setView] = useState({ size: [0, 0] as Point, transform: zoomIdentity });
   const framed = useRef<{ points: Point[]; scales: Scales } | undefined>(undefined);

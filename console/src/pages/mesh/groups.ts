@@ -10,19 +10,19 @@ const MIN_SPACING_PX = 22;
 const BUBBLE_GAP_PX = 54;
 /** A group that is farther out of view than this, in pixels, stays closed, so that its routes need not be drawn. */
 const VIEW_MARGIN_PX = 60;
-/** Every group opens within the range of the camera. */
+/** Caps `openingScale`, so that every group can open within the camera's zoom range. */
 const MAX_OPENING_SCALE = 150;
-/** Nodes without a shared region are grouped by squares, of which this many span the mesh. */
+/** Nodes without a shared region are grouped by grid squares; this many squares span the mesh. */
 const SQUARES = 6;
 
 export interface Group {
-  /** `undefined`: its nodes are only near each other. */
+  /** `undefined` if the nodes are grouped only by proximity. */
   region: string | undefined;
   name: string;
   nodes: Node[];
   centre: Point;
   radius: number;
-  /** The group is open from this scale of the camera on. */
+  /** The group is open at this camera scale and above. */
   openingScale: number;
 }
 
@@ -36,7 +36,7 @@ export interface Bubble {
 
 export interface Grouping {
   bubbles: Bubble[];
-  /** The bubble that hides a node, by the id of the node. */
+  /** The bubble that hides each node, keyed by node id. */
   hidden: Map<string, Bubble>;
   /** Where the lines of each node end: at its bubble, or else at the node. */
   anchors: Positions;
@@ -104,7 +104,7 @@ export function groupingOf(bubbles: Bubble[], positions: Positions): Grouping {
   return { bubbles, hidden, anchors };
 }
 
-/** The range of scales in which a group is open, and not blown up. */
+/** The range of scales at which a group is open but not magnified excessively. */
 export function openScales({ openingScale }: Group): [number, number] {
   return [1.05 * openingScale, 2.2 * openingScale];
 }

@@ -14,7 +14,7 @@ import { useRead, type Read } from '../../shell/read';
 import type { State, Step } from './history';
 import type { Node } from './network';
 
-/** No watch shows backlogs, so they are polled. The response grows with the mesh, and so does the interval. */
+/** Watches do not report backlogs, so health is polled. The response grows with the mesh, and so does the interval. */
 const MIN_INTERVAL_MS = 2_000;
 const INTERVAL_PER_NODE_MS = 5;
 
@@ -28,7 +28,7 @@ const HEALTHS: Partial<Record<ShowMeshHealthResponse_Health, Health>> = {
   [ShowMeshHealthResponse_Health.HEALTHY]: 'healthy',
 };
 
-/** `gone`: the reason is not known, or not yet. */
+/** `gone`: the reason is unknown, or not known yet. */
 export type AbsenceReason = 'failed' | 'left' | 'never-joined' | 'gone';
 
 const ABSENCE_REASONS: Partial<Record<NodeHealth_State, AbsenceReason>> = {
@@ -38,10 +38,10 @@ const ABSENCE_REASONS: Partial<Record<NodeHealth_State, AbsenceReason>> = {
 };
 
 export interface MeshHealth {
-  /** `undefined`: one that this release does not know. */
+  /** `undefined` if the node reports a health state that this release does not know. */
   summary: Health | undefined;
   partitions: number;
-  /** By id. */
+  /** Keyed by node id. */
   nodes: Map<string, NodeHealth>;
 }
 
@@ -67,7 +67,7 @@ interface HealthQuery {
   meshId: string | undefined;
   nodeCount: number;
   history: Step[] | undefined;
-  /** The past needs only the addresses, which are not polled. */
+  /** A past revision needs only the node addresses, so health is not polled then. */
   isPast: boolean;
 }
 
@@ -87,8 +87,9 @@ export function isUnsupported({ error }: Read<unknown>): boolean {
 }
 
 /**
- * The addresses of the nodes of `now`, by their names. An address names a node's mailbox, state and presence. Without `health`, it
- * is known only where no other mesh has ever had a node with that name: then it is the name.
+ * Maps the names of the nodes in `now` to their addresses. An address identifies a node's mailbox, state and presence.
+ * Without `health`, an address is known only if no other mesh has ever had a node with that name, in which case it
+ * equals the name.
  */
 export function addressesOf(health: MeshHealth | undefined, now: State, history: Step[]): Map<string, string> {
   if (health) return new Map([...health.nodes.values()].map(({ nodeName, address }) => [nodeName, address]));
@@ -100,14 +101,14 @@ export function addressesOf(health: MeshHealth | undefined, now: State, history:
   return addresses;
 }
 
-/** Why a node is absent, given that the graph shows it as absent. The graph is watched, so `health` may be behind it. */
+/** Why a node is absent, given that the graph shows it as absent. `health` is polled, so it may lag the graph. */
 export function absenceOf(node: Node, health: MeshHealth | undefined): Absence {
   const known = health?.nodes.get(node.id);
   const reason = known && ABSENCE_REASONS[known.state];
   return reason ? { reason, sinceMs: known.sinceMs } : { reason: 'gone', sinceMs: 0n };
 }
 
-/** The sum over those of the nodes' mailboxes that the user may read. */
+/** The total backlog of these nodes, counting only the mailboxes that the user may read. */
 export function backlogOf(nodes: Node[], health: MeshHealth | undefined): Backlog {
   const sum = { waiting: 0, parked: 0, dead: 0 };
   for (const { id } of nodes) {
@@ -120,7 +121,7 @@ export function backlogOf(nodes: Node[], health: MeshHealth | undefined): Backlo
   return sum;
 }
 
-/** The kinds of messages that it has. */
+/** The kinds of messages that occur in a backlog. */
 export function kindsIn(backlog: Backlog): (keyof Backlog)[] {
   return (['waiting', 'parked', 'dead'] as const).filter((kind) => backlog[kind] > 0);
 }

@@ -1,4 +1,4 @@
-// The history of the topology, which is stored completely. Replaying it gives a mesh as it was at any revision, now included.
+// The topology history, which is stored in full. Replaying it yields a mesh at any revision, including the current one.
 
 import { useRef } from 'preact/hooks';
 
@@ -28,7 +28,7 @@ export interface State {
   regions: Map<string, RegionInfo>;
 }
 
-/** All changes, the oldest first. After the first read it asks only for newer ones, and keeps the array if there are none. */
+/** All changes, oldest first. Later polls fetch only newer changes, and return the same array if there are none. */
 export function useHistory(): Read<Step[]> {
   const known = useRef<Step[]>([]);
   const fetcher = async (call: { signal: AbortSignal }): Promise<Step[]> => {
@@ -60,7 +60,7 @@ function applyEdit({ meshes, nodes, routes, regions }: State, { item }: Topology
   if (item.case === 'region') keep(regions, item.value.regionId, item.value);
 }
 
-/** All meshes at a revision; without one, now. */
+/** All meshes at a revision, or at present if it is omitted. */
 export function stateAt(history: Step[], revision?: bigint): State {
   const state: State = { meshes: new Map(), nodes: new Map(), routes: new Map(), regions: new Map() };
   for (const step of history) {

@@ -10,15 +10,15 @@ import { byName } from './network';
 
 /** `[x, y]`, or `[longitude, latitude]`. */
 export type Point = [number, number];
-/** By the id of the node. */
+/** Keyed by node id. */
 export type Positions = Map<string, Point>;
 
-/** A mesh with more nodes than these is drawn in groups. */
+/** A mesh with more nodes than this is drawn in groups. */
 export const LARGE_MESH = 100;
 
-/** On the plane, the main part of a mesh with coordinates has this radius. */
+/** The radius, in map units, to which the main part of a mesh with coordinates is scaled. */
 const RADIUS = 400;
-/** The side of the squares of which each holds at most one node without coordinates. */
+/** The side length of a grid cell. Each cell holds at most one node without coordinates. */
 const CELL = 36;
 const GOLDEN_ANGLE = Math.PI * (3 - Math.sqrt(5));
 
@@ -56,7 +56,10 @@ function spiralPoint([x, y]: Point, number: number, gap: number): Point {
   return [x + radius * Math.cos(angle), y + radius * Math.sin(angle)];
 }
 
-/** Projects nodes. Those with the same coordinates gather around the oldest of them; in a large mesh so closely that sites stay apart. */
+/**
+ * Projects nodes onto the map. Nodes with the same coordinates are arranged around the oldest of them, in a large mesh
+ * so tightly that sites do not overlap.
+ */
 export function projectNodes(coordinates: Positions, projection: GeoProjection): Positions {
   const oldestFirst = [...coordinates].toSorted(([one], [other]) => (one < other ? -1 : 1));
   const sites = [...Map.groupBy(oldestFirst, ([, point]) => String(point)).values()].map((members) => ({
@@ -86,8 +89,8 @@ interface Body extends SimulationNodeDatum {
 }
 
 /**
- * A large network has too few ticks to untangle itself. So each node starts where its hops from four nodes that are far from each
- * other put it: two of them span the width, and two the height.
+ * A large network gets too few simulation ticks to untangle itself. So each node's initial position is derived from its
+ * hop distances to four far-apart nodes: two define the x axis, and two the y axis.
  */
 function setInitialPositions(bodies: Body[], links: { source: Body; target: Body }[]): void {
   const neighbours = new Map(bodies.map((body) => [body, [] as Body[]]));
@@ -163,7 +166,7 @@ function simulateRegions(newNodes: NodeInfo[], edges: [string, string][]): Body[
   );
 }
 
-/** The positions of all nodes that the mesh has ever had. `fixed` has those with coordinates. */
+/** The positions of all nodes that the mesh has ever had. `fixed` holds the positions of nodes with coordinates. */
 export function layOut(steps: Step[], meshId: string, fixed: Positions): Positions {
   const positions = new Map(fixed);
   const cellOf = ([x, y]: Point): Point => [Math.round(x / CELL), Math.round(y / CELL)];

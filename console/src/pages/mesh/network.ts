@@ -13,7 +13,7 @@ interface MapItem {
   id: string;
   name: string;
   mark: Mark | undefined;
-  /** It exists only at the revision that is compared with. */
+  /** Whether the item exists only in the revision that is being compared against. */
   isAbsent: boolean;
 }
 
@@ -23,7 +23,7 @@ export interface Node extends MapItem {
   links: Link[];
 }
 
-/** A route of the mesh. The name keeps it apart from the routes of the routing table, and from the router's `Route`. */
+/** A route of the mesh. It is called `Link` to distinguish it from routing table entries and the router's `Route`. */
 export interface Link extends MapItem {
   info: RouteInfo;
   source: Node;
@@ -39,7 +39,7 @@ export interface Difference {
 }
 
 export interface Network {
-  /** By name, absent ones too. */
+  /** Sorted by name, including absent nodes. */
   nodes: Node[];
   links: Link[];
   regions: RegionInfo[];
@@ -61,7 +61,7 @@ export function toneOf(status: string): Tone {
   return GOOD.test(word) ? 'good' : 'plain';
 }
 
-/** Made once: making a format takes far longer than using it, and every route of the map needs one. */
+/** Created once: constructing a format is far slower than using it, and every route on the map needs it. */
 const DECIMAL = new Intl.NumberFormat('en', { maximumFractionDigits: 6 });
 
 export function decimal(number: number): string {
@@ -172,9 +172,9 @@ export function differencesOf(earlier: State, later: State): Difference[] {
   return differences.toSorted((one, other) => rank(one) - rank(other) || byName(one, other));
 }
 
-/** The mesh as it is in `shown`, and what only `other` has as absent. */
+/** Builds the network of `shown`, and adds the items that exist only in `other` as absent. */
 export function networkOf(shown: State, other: State, differences: Difference[]): Network {
-  // In a mesh that was just created everything is new, and marks would tell nothing.
+  // In a newly created mesh everything is new, so marks would convey nothing.
   const marks = new Map(other.meshes.size > 0 ? differences.map(({ id, mark }) => [id, mark]) : []);
   const infos = new Map([...other.nodes, ...shown.nodes]);
   const nodes = new Map<string, Node>();

@@ -10,23 +10,23 @@ import { absenceOf, type Absence, type MeshHealth, type ServiceInstance } from '
 import type { Link, Node } from './network';
 
 interface Reports {
-  /** By the id of the node. */
+  /** Keyed by node id. */
   presences: Map<string, PresenceInfo>;
-  /** By the id of the node that reports, then by the name of its peer. */
+  /** Keyed by the id of the reporting node, then by the name of its peer. */
   linkReports: Map<string, Map<string, LinkReport>>;
 }
 
 export interface Observed extends Reports {
-  /** The names of the peers whose links are damped, by the id of the node that reports them as up. */
+  /** The names of the peers whose links are damped, keyed by the id of the node that reports the links as up. */
   dampedPeers: Map<string, string[]>;
 }
 
 export interface Graph {
   /** `undefined` unless an engine is known to have joined: a mesh that does not use presence is not dead. */
   observed: Observed | undefined;
-  /** Grows with the changes of the graph; 0 until its content has arrived. */
+  /** Increases when the graph changes; 0 until its initial content has arrived. */
   version: number;
-  /** Why the graph is no longer followed. */
+  /** The error that ended the watch of the graph. */
   error: ConnectError | undefined;
 }
 
@@ -59,7 +59,8 @@ export function useGraph(meshId: string, health: MeshHealth | undefined): Graph 
   const [{ reports, version }, setWatched] = useState<{ reports?: Reports; version: number }>({ version: 0 });
   const hasSeenEngine = useRef(false);
   const items = useRef<Items>(new Map());
-  // The parts of the content, or of one transaction, are held back until the last, so that the map always shows one revision.
+  // Buffers the parts of the initial content, or of one transaction, until the last arrives, so that the map always
+  // shows a single revision.
   const parts = useRef<WatchChange[][]>([]);
   const error = useWatch(
     { what: { case: 'graph', value: { meshId } }, start: { case: 'current', value: true } },
@@ -84,7 +85,7 @@ export function useGraph(meshId: string, health: MeshHealth | undefined): Graph 
   const hasEngines = hasSeenEngine.current || (health !== undefined && health.summary !== 'idle');
   const damping = [...(health?.nodes.values() ?? [])].filter(({ dampedPeers }) => dampedPeers.length > 0);
   const dampedPeers = new Map(damping.map((node) => [node.nodeId, node.dampedPeers]));
-  // The routes are drawn again whenever this changes, which must not happen at every poll of the health.
+  // Memoised because routes are redrawn whenever this changes, which must not happen on every health poll.
   const observed = useMemo(
     () => (reports && hasEngines ? { ...reports, dampedPeers } : undefined),
     [reports, hasEngines, JSON.stringify([...dampedPeers])],
@@ -105,7 +106,10 @@ export function observedAbsence(node: Node, { observed, health }: Live): Absence
   return observed?.presences.has(node.id) === false ? absenceOf(node, health) : undefined;
 }
 
-/** Services end with the presence, which the graph shows sooner than the health. */
+/**
+ * The service instances on these nodes. Absent nodes are skipped: services end with the node's presence, which the
+ * graph reports sooner than the health poll.
+ */
 export function instancesOn(nodes: Node[], { observed, health }: Live): ServiceInstance[] {
   return nodes
     .filter(({ id }) => observed?.presences.has(id))

@@ -13,7 +13,7 @@ import { withoutAbsent, type Link, type Network, type Node } from './network';
 const MAX_PAGES = 5;
 
 export interface RoutingTable {
-  /** JSON by destination. */
+  /** The JSON of each entry, keyed by destination. */
   entries: Map<string, string>;
   /** False: the store has more entries than were read. */
   isComplete: boolean;
@@ -25,7 +25,7 @@ export interface Path {
   links: Link[];
   /** Why the path does not reach its end. */
   problem?: string;
-  /** The entry that would have been needed. */
+  /** The key of the missing routing table entry at which the path ends. */
   missing?: string;
 }
 
@@ -88,7 +88,7 @@ export function tracerIn(network: Network): Tracer {
     linksByEnds.set(link.source.id + link.target.id, link);
     if (link.info.bidirectional && !linksByEnds.has(back)) linksByEnds.set(back, link);
   }
-  /** Adds a hop, or says why it cannot. */
+  /** Adds a hop, or returns the reason why it cannot be added. */
   const addHop = ({ nodes, links }: Path, name: unknown): string | undefined => {
     const last = nodes.at(-1);
     const next = nodesByName.get(name);

@@ -33,7 +33,7 @@ interface Snapshot {
   steps: Step[];
   /** The past change that is shown; `undefined`: the mesh is shown as it is now. */
   step: Step | undefined;
-  /** The differences are those from `step` to now, instead of those that `step` made. */
+  /** Whether the differences are between `step` and now, rather than those that `step` made. */
   comparesWithNow: boolean;
   /** The change of this mesh that awaits confirmation. Its differences are shown unless `step` is set. */
   pendingStep: Step | undefined;
@@ -53,17 +53,19 @@ export interface MapSelection {
 
 export interface Scene extends Snapshot, Live {
   meshId: string;
-  /** Of the nodes as they are now, by name. */
+  /** The addresses of the current nodes, keyed by node name. */
   addresses: Map<string, string>;
   routingTable: Read<RoutingTable>;
-  /** By destination. */
+  /** Keyed by destination. */
   paths: Map<string, Path>;
   /** Empty while a past revision is shown, since the routing table has no history. */
   loads: Loads;
   applied: Read<ShowAppliedResponse>;
-  /** By the id of the node. Empty while a past revision is shown. */
+  /** Keyed by node id. Empty while a past revision is shown. */
   reports: Map<string, AppliedReport>;
-  /** The graph or the health has yet to arrive, so dead nodes would be drawn as configured. */
+  /**
+   * Whether the graph or the health is still loading. Until then, dead nodes would be drawn in their configured state.
+   */
   isLoading: boolean;
   graphError: ConnectError | undefined;
   selection: MapSelection;
@@ -82,7 +84,7 @@ export function selectionHref(target: Partial<Record<(typeof SELECTION_PARAMETER
   return hrefWithQuery({ ...Object.fromEntries(SELECTION_PARAMETERS.map((name) => [name, undefined])), ...target });
 }
 
-/** The `href` of the mesh after a change; without one, of the mesh as it is now. */
+/** The `href` of the mesh after `step`, or of the current mesh if it is omitted. */
 export function revisionHref(step?: Step): string {
   const noSelection = { node: undefined, route: undefined, region: undefined };
   return hrefWithQuery(step ? { ...noSelection, at: String(step.revision) } : { at: undefined, against: undefined });

@@ -57,7 +57,7 @@ export function useShortestPath(
     return paths[0] ?? null;
   };
   const result = useRead(fetcher, [query, from, assumeUp], { reloadOn: query && graph.version });
-  // A result that equals the last must not make the map draw again.
+  // An unchanged result must not redraw the map.
   const resultKey = JSON.stringify(
     result.value && [result.value.nodes, result.value.nextHops, String(result.value.cost)],
   );

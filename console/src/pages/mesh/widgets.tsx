@@ -19,7 +19,7 @@ import { isDamped, isDrained, observedAbsence, type LinkState, type Live } from 
 import type { Loads } from './routing';
 import { selectionHref, type AppliedReport, type Scene } from './scene';
 
-/** The panel lists no more items of a kind than these. */
+/** The maximum number of items of one kind that the panel lists. */
 export const MAX_LISTED = 50;
 
 export const LINK_STATE_LABELS: Record<LinkState, string> = {
@@ -67,7 +67,7 @@ export function HealthBadge({ health: { value, error } }: { health: Read<MeshHea
   );
 }
 
-/** For a mesh that is observed. */
+/** Describes a node's presence. Only meaningful for a mesh that uses presence. */
 export function presenceWords(node: Node, live: Live): string {
   const absence = observedAbsence(node, live);
   const words = absence ? ABSENCE_LABELS[absence.reason] : 'present';
@@ -162,7 +162,7 @@ export function RouteLink({ link }: { link: Link }): JSX.Element {
   return <a href={selectionHref({ route: link.id })}>{link.name}</a>;
 }
 
-/** The first of these nodes, and how many more there are. */
+/** Links to the first `limit` nodes, and says how many more there are. */
 export function NodeLinks({ nodes, limit }: { nodes: Node[]; limit: number }): JSX.Element {
   return (
     <span class="mesh-names">

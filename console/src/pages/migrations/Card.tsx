@@ -24,7 +24,7 @@ interface MigrationFile {
 interface CardProps {
   service: string;
   migration: Migration;
-  /** It is the last one in effect, and no other is under way. */
+  /** Whether this is the last applied migration, and none is in progress. */
   isLast?: boolean;
   onChange: () => void;
 }
@@ -114,7 +114,7 @@ function Controls({ service, migration, onChange }: CardProps): JSX.Element {
     send: () => client(Migrations).steerMigration({ service, steer }),
     onDone: onChange,
   });
-  // The keys keep an open dialog from turning into its opposite when somebody else steers.
+  // The keys keep an open Pause dialog from becoming Resume, or vice versa, when somebody else changes the state.
   return (
     <div class="row">
       {migration.state === MigrationState.PAUSED ? (

@@ -1,4 +1,4 @@
-// What runs in all services, and the version of each. The services are found as the owners of collections.
+// The running migrations of all services, and each service's version. Services are discovered as collection owners.
 
 import { Code, ConnectError } from '@connectrpc/connect';
 import type { JSX } from 'preact';
@@ -22,7 +22,9 @@ interface Service {
   migrations: Migration[] | undefined;
 }
 
-/** `deniedServices` remembers what the user may not see, since asking again would fill the audit trail with refusals. */
+/**
+ * `deniedServices` caches the services that the user may not see, since retrying would fill the audit log with denials.
+ */
 async function fetchOverview(deniedServices: Set<string>, call: { signal: AbortSignal }) {
   const collections = await allPages(async (cursor) => {
     const page = await client(Broker).listCollections({ page: { cursor, limit: 1_000 } }, call);

@@ -1,4 +1,4 @@
-// The page Migrations: what runs and how far it is, and the history of each service.
+// The Migrations page: running migrations with their progress, and the history of each service.
 
 import './migrations.css';
 

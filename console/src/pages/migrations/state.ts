@@ -4,14 +4,14 @@ import type { Tone } from '../../components/Notice';
 import { MigrationState, Migrations, type Migration } from '../../generated/meshstore/v1/migrations_pb';
 import { allPages, client } from '../../shell/api';
 
-/** Migrations cannot be watched, and the audit trail records each read. So only what runs is read often. */
+/** Migrations cannot be watched, and every read is audited. So only running migrations are polled frequently. */
 export const RUNNING_EVERY_MS = 1_000;
 export const IDLE_EVERY_MS = 5_000;
 
-/** What the node gives as the reason of a failure after `cancel`. */
+/** The failure reason that the node reports after `cancel`. */
 const CANCELLED = 'it was cancelled';
 
-/** In the order of their versions, beginning after `behind`. */
+/** The migrations of a service in version order, starting after the version `behind`. */
 export function migrationsOf(service: string, call: { signal: AbortSignal }, behind = 0n): Promise<Migration[]> {
   return allPages(async (cursor) => {
     const { migrations, more } = await client(Migrations).listMigrations(
@@ -27,7 +27,7 @@ export function isUnderWay({ state }: Migration): boolean {
 }
 
 export function lastApplied(migrations: Migration[]): Migration | undefined {
-  // One that is being undone stays in effect until that is done.
+  // A migration that is being undone stays in effect until the undo finishes.
   return migrations.findLast((one) => one.state === MigrationState.APPLIED || (isUnderWay(one) && one.back));
 }
 

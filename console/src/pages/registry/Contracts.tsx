@@ -14,7 +14,7 @@ import { member, text } from './document';
 import { list, search, type Contract, type Hit } from './items';
 import { ContractLink, STATUSES, Status, spaced } from './labels';
 
-/** The most that the node gives. */
+/** The maximum number of search hits that the node returns. */
 const MAX_HITS = 100;
 
 const COLUMNS: Column<Contract>[] = [

@@ -10,7 +10,7 @@ import { fieldsOf, member, nameIn, rolesOf, schemasOf, teamOf, text, type Field 
 import type { Contract } from './items';
 import { isPersonal } from './pii';
 
-/** With more schemas than this, all begin folded. */
+/** With more schemas than this, all start collapsed. */
 const SCHEMAS_OPEN = 3;
 
 export function Facts({ facts }: { facts: Record<string, string> }): JSX.Element {

@@ -18,7 +18,7 @@ import { ContractLink, Status } from './labels';
 import { Facts } from './Overview';
 import { isPersonal } from './pii';
 
-/** A list has no schemas, so each contract takes a call of its own. */
+/** The page size. It is small because list responses omit schemas, so each contract needs a separate call. */
 const CARDS = 10;
 
 type Call = { signal: AbortSignal };

@@ -163,7 +163,7 @@ function ApprovalCard({ request, onDone }: { request: Approval; onDone: () => vo
 interface DecideProps {
   subject: string;
   deciders: string[];
-  /** `by` is empty where the node knows who is logged in. */
+  /** `by` is empty if the node authenticates its callers. */
   send: (approves: boolean, comment: string, by: string) => Promise<unknown>;
   onDone: () => void;
   /** What an approval leads to. */

@@ -8,15 +8,15 @@ import { pluralize } from '../../format';
 import type { FieldChange, Version } from './items';
 import { belongsToChange, linesOf, pairLines, type Line, type Pair } from './lineDiff';
 
-/** Unchanged lines around each change. */
+/** The number of unchanged lines shown around each change. */
 const CONTEXT = 3;
-/** Rows at first, and with each "Show more". */
+/** The number of rows shown initially, and added by each "Show more". */
 const ROWS = 400;
 
 interface Fold {
   start: number;
   length: number;
-  /** The field in which the lines after it are. */
+  /** The path of the field that contains the first line after the fold. */
   next: string;
 }
 

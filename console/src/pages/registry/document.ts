@@ -2,7 +2,7 @@
 
 import { LosslessNumber } from 'lossless-json';
 
-/** The names of v2.2, by those of today. */
+/** Maps current member names to their v2.2 names. */
 const LEGACY_NAMES = new Map([
   ['schema', ['dataset']],
   ['properties', ['columns']],

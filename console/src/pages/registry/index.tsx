@@ -1,4 +1,4 @@
-// The page Registry: data contracts, their versions and reviews, and where personal data is.
+// The Registry page: data contracts, their versions and reviews, and where personal data is.
 
 import './registry.css';
 

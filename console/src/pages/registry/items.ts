@@ -28,7 +28,7 @@ export interface Contract {
   deprecation: { reason: string; replacement: string } | null;
   updated_at_ms: number;
   updated_by: string;
-  /** In lists without its schemas. */
+  /** List responses omit the document's schemas. */
   document: unknown;
 }
 
@@ -94,7 +94,7 @@ export interface ItemPage<Item> {
 
 type Call = { signal: AbortSignal };
 
-/** Numbers that JavaScript would write differently stay as they are written. */
+/** Parses an item. Numbers that would not survive a round trip through a JavaScript number keep their text. */
 function parseItem<Item>(json = 'null'): Item {
   const number = (text: string): unknown => (String(Number(text)) === text ? Number(text) : new LosslessNumber(text));
   return parse(json, null, number) as Item;

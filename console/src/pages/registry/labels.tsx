@@ -16,7 +16,7 @@ const TONES = new Map<string, Tone>([
   ['rejected', 'bad'],
 ]);
 
-/** `pending_review` as `pending review`. */
+/** Replaces underscores with spaces: `pending_review` becomes `pending review`. */
 export function spaced(name: string): string {
   return name.replaceAll('_', ' ');
 }

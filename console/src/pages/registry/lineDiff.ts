@@ -1,18 +1,19 @@
-// Writes two versions of a contract as lines in the manner of YAML, and pairs them. Each line knows its field, so that a field is
-// only ever compared with itself, and so that the changes that the node calls breaking find their lines.
+// Renders two versions of a contract as YAML-like lines, and pairs the lines. Each line records its field, so that a
+// field is only ever compared with itself, and so that the breaking changes that the node reports can be mapped to
+// lines.
 
 import { diffArrays } from 'diff';
 
 import { fieldsOf, inline, isObject, schemasOf } from './document';
 import type { FieldChange } from './items';
 
-/** The node sends members in alphabetical order. People expect these first, and those with much in them last. */
+/** The node sends members in alphabetical order. For readability, `FIRST` are shown first and the bulky `LAST` last. */
 const FIRST = ['name', 'table', 'column', 'property', 'username', 'role', 'id', 'version', 'status', 'logicalType'];
 const LAST = ['items', 'map', 'properties', 'columns', 'schema', 'dataset'];
 /** The diff takes quadratic time in the number of edits. Beyond this, all lines count as changed. */
 const MAX_EDITS = 3_000;
 
-/** The members in which a kind of change shows. Other kinds concern the whole field. */
+/** The members that each kind of change affects. Other kinds concern the whole field. */
 const MEMBERS = new Map([
   ['type', ['logicalType']],
   ['became', ['required', 'isNullable']],
@@ -22,9 +23,9 @@ const MEMBERS = new Map([
 export interface Line {
   number: number;
   text: string;
-  /** The schema or field to which it belongs; empty: none. */
+  /** The schema or field that the line belongs to; empty if there is none. */
   fieldPath: string;
-  /** The members that lead from there to the line. */
+  /** The path of member names from that schema or field to the line. */
   path: string[];
 }
 
@@ -40,7 +41,7 @@ function sortedMembers(value: Record<string, unknown>): [string, unknown][] {
   return Object.entries(value).toSorted(([one], [other]) => rank(one) - rank(other));
 }
 
-/** Text has quotes only where it could be taken for something else. */
+/** A string is quoted only if it could be mistaken for something else. */
 function scalar(value: unknown): string {
   const isPlain = typeof value === 'string' && /^\p{L}(.*\S)?$/u.test(value) && !/^(true|false|null)$/.test(value);
   return isPlain ? value : inline(value);
@@ -54,7 +55,7 @@ export function linesOf(document: unknown): Line[] {
   const fields = schemasOf(document).flatMap((schema) => [schema, ...fieldsOf(schema)]);
   const fieldPaths = new Map(fields.map(({ value, fieldPath }) => [value, fieldPath]));
   const lines: Line[] = [];
-  // `lead` begins the first line of the value; it has the dash of a list.
+  // `lead` is the prefix of the value's first line: its indentation, and the dash of a list item.
   const write = (value: unknown, lead: string, outer: { fieldPath: string; path: string[] }): void => {
     const own = fieldPaths.get(value);
     const { fieldPath, path } = own === undefined ? outer : { fieldPath: own, path: [] };

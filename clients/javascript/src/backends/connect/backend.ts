@@ -1,4 +1,4 @@
-// A cluster, reached with `fetch`.
+// The cluster backend that uses `fetch` and the Connect protocol.
 
 import { toBinary, type DescMessage, type DescMethodUnary, type MessageShape } from '@bufbuild/protobuf';
 
@@ -32,7 +32,10 @@ export class ConnectBackend implements Backend {
   };
   readonly pageLimit = PAGE_LIMIT;
   readonly #nodes: Nodes;
-  /** The first write opens it. No timer keeps it alive, since browsers stop timers; a write that finds it expired opens another. */
+  /**
+   * Opened by the first write. There is no keep-alive timer, since browsers suspend timers; a write that finds the
+   * session expired opens a new one.
+   */
   #session: Promise<Session> | undefined;
 
   private constructor(nodes: Nodes) {
@@ -75,7 +78,7 @@ export class ConnectBackend implements Backend {
       } catch (error) {
         if (!isSessionExpired(error)) throw error;
         if (this.#session === opening) this.#session = undefined;
-        // Another session does not know whether an earlier attempt was executed.
+        // A new session could not deduplicate an earlier attempt that may have been applied.
         if (call.mayHaveApplied || sessions === MAX_SESSIONS) throw error;
       }
     }

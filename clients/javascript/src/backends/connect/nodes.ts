@@ -37,11 +37,14 @@ import { Patience } from './patience.js';
 import { checkCredentials, TokenSource } from './token.js';
 
 const DEADLINE_MS = 10_000;
-/** How long a node may be silent at the first attempt, so that it does not use up the deadline. It doubles each time. */
+/**
+ * The response timeout of the first attempt, so that an unresponsive node does not use up the deadline. It doubles
+ * after each timeout.
+ */
 const FIRST_SILENCE_MS = 2_500;
-/** The same for calls that wait for an event, which a node holds back for up to 3 seconds. */
+/** The first response timeout for long polls, which a node holds open for up to 3 seconds. */
 const FIRST_SILENCE_OF_WAITS_MS = 4_000;
-/** The same for a call that waits for the reply to a request, for up to 5 seconds. */
+/** The first response timeout for a request-reply call, which waits for the reply for up to 5 seconds. */
 const FIRST_SILENCE_OF_REQUESTS_MS = 6_000;
 
 export interface Node {
@@ -56,7 +59,7 @@ export interface Call extends CallControl {
   deadlineAt: number;
   /** Whether the call changes data. */
   writes: boolean;
-  /** Whether an attempt that got no response may have changed it. */
+  /** Whether an attempt that got no response may have been applied. */
   mayHaveApplied: boolean;
   transactionId?: string;
 }
@@ -85,7 +88,7 @@ export class Nodes {
     return this.#all[this.#current] as Node;
   }
 
-  /** Moves on from a node that has failed, unless another call has done so already. */
+  /** Fails over to the next node, unless another call has already done so. */
   failOverFrom(node: Node): void {
     if (node === this.current) this.#current = (this.#current + 1) % this.count;
   }

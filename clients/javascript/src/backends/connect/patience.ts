@@ -1,20 +1,20 @@
-// Decides when an attempt has waited long enough to be sent again.
+// Decides when an attempt has timed out and should be retried.
 //
-// A plain timeout also fires if this process was too busy to read the response, or if the request is still queued behind others.
-// Sending it again makes both worse. So time counts in ticks, of which a busy process has fewer; and the count starts again while
-// the node is responding to requests that are as old as this one.
+// A plain timeout also fires if this process was too busy to read the response, or if the request is still queued
+// behind others. Retrying makes both worse. So time is counted in timer ticks, of which a busy process gets fewer, and
+// the count restarts whenever the node responds to a request that is at least as old as this one.
 
 const TICK_MS = 250;
 
-/** The attempts that wait for one node. */
+/** Tracks the in-flight attempts to one node. */
 export class Patience {
   /**
-   * For each attempt: the number of the last one that was sent along with it, and how long all of those have gone without a
-   * response.
+   * For each attempt: the sequence number of the last attempt sent before its first tick, and how long the node has not
+   * responded to any attempt up to that one.
    */
   readonly #waiting = new Map<AbortController, { lastPeer: number; silentMs: number; limitMs: number }>();
   #sent = 0;
-  /** The lowest number of the attempts that got a response since the last tick. */
+  /** The lowest sequence number among the attempts that got a response since the last tick. */
   #oldestResponded = Infinity;
   #ticker: ReturnType<typeof setInterval> | undefined;
 

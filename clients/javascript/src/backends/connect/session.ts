@@ -11,7 +11,7 @@ const WINDOW = 1_000;
 
 export class Session {
   readonly id: bigint;
-  /** In ascending order, because numbers are added in that order. */
+  /** The sequence numbers of outstanding writes. Insertion order keeps them ascending. */
   readonly #pending = new Set<number>();
   readonly #waiting = new Map<number, () => void>();
   #next = 1;
@@ -20,7 +20,7 @@ export class Session {
     this.id = id;
   }
 
-  /** Gives a write its number. `write` calls `nextAttempt` for each request that it sends. */
+  /** Runs a write under the next sequence number. `write` calls `nextAttempt` for each request that it sends. */
   async run<R>(write: (nextAttempt: () => Attempt) => Promise<R>): Promise<R> {
     const sequence = this.#next++;
     this.#pending.add(sequence);

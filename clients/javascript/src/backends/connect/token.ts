@@ -4,7 +4,7 @@ import { invalid, MeshstoreError, Unauthenticated, Unavailable } from '../../err
 import type { ClusterOptions } from '../../options.js';
 import { abortable, type Signals } from '../../waiting.js';
 
-/** Gets the token for each attempt of one call or watch. After a refusal it asks for a fresh one, but only once. */
+/** Gets the token for each attempt of one call or watch. If a node rejects the token, it is refreshed once. */
 export class TokenSource {
   readonly #options: ClusterOptions;
   #state: 'unrefused' | 'refused' | 'refreshed' = 'unrefused';
@@ -19,7 +19,7 @@ export class TokenSource {
     return token ? { authorization: `Bearer ${token}` } : {};
   }
 
-  /** Whether another token may help after this error. If so, the next header has a fresh one. */
+  /** Whether a retry with a fresh token may succeed after this error. If so, the next `header` call refreshes it. */
   refreshAfter(error: MeshstoreError): boolean {
     if (!(error instanceof Unauthenticated) || !this.#options.getToken || this.#state !== 'unrefused') return false;
     this.#state = 'refused';

@@ -22,7 +22,7 @@ export class ResumingWatch {
   readonly #request: WatchRequest;
   readonly #token: TokenSource;
   #started = false;
-  /** The failures since the last message. */
+  /** The number of failures since the last message. */
   #failures = 0;
   /** The nodes that no longer have the changes which this watch needs. */
   readonly #compactedNodes = new Set<Node>();
@@ -102,7 +102,10 @@ export class ResumingWatch {
     this.#request.start = { case: 'afterRevision', value: revision };
   }
 
-  /** The messages of one node. The timer runs only while a message is awaited, so a slow reader is not taken for a silent node. */
+  /**
+   * Streams the messages of one node. The idle timer runs only while a message is awaited, so a slow reader is not
+   * mistaken for an unresponsive node.
+   */
   async *#stream(node: Node, signal: AbortSignal): AsyncGenerator<WatchResponse, void> {
     const authorization = await this.#token.header(this.#nodes.deadlineMs, [signal]);
     signal.throwIfAborted();

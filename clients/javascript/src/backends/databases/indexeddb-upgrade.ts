@@ -1,5 +1,5 @@
-// Converts an IndexedDB database of the first format, which had an object store each for values, namespaces and the revision.
-// It runs in the transaction of the upgrade, so a database is converted wholly or not at all.
+// Converts an IndexedDB database from the first format, which had one object store each for values, namespaces and the
+// revision. The conversion runs in the upgrade transaction, so it is atomic.
 
 import { create, fromBinary, toBinary } from '@bufbuild/protobuf';
 import type { IDBPTransaction } from 'idb';

@@ -21,7 +21,7 @@ import { Ordered } from '../ordered.js';
 import { convertFirstFormat, FIRST_FORMAT_STORES, type Upgrade } from './indexeddb-upgrade.js';
 
 const STORE = 'meshstore';
-/** A string, unlike the keys of records. */
+/** The key of the head. It is a string, so it cannot collide with record keys, which are bytes. */
 const HEAD_KEY = 'head';
 
 const encoder = new TextEncoder();
@@ -47,7 +47,7 @@ class IndexedDbBackend implements Database {
   }
 
   async open(): Promise<Properties> {
-    // Without a version, so that the database of another program is not upgraded.
+    // Connect without a version, so that another application's database is not upgraded.
     let connection = await this.#connect();
     if (connection.version === 1 && FIRST_FORMAT_STORES.every((store) => connection.objectStoreNames.contains(store))) {
       connection.close();
@@ -103,7 +103,7 @@ class IndexedDbBackend implements Database {
         transaction.done.catch(() => undefined);
         if (oldVersion > 0) upgrade(transaction).catch(() => transaction.error ?? transaction.abort());
       },
-      // Another tab wants to delete or upgrade the database, and would wait for ever.
+      // Close the connection when another tab deletes or upgrades the database; that tab would block otherwise.
       blocking: (_current, _wanted, event) => (event.target as IDBDatabase).close(),
     });
     return this.#connection;

@@ -1,12 +1,13 @@
-// A store in one collection of MongoDB. A standalone server has no transactions, and changes only one document atomically. So a
-// commit has three steps, on replica sets too:
+// A store in one MongoDB collection. A standalone server has no transactions, and changes only one document atomically.
+// So a commit has three steps, on replica sets too:
 //
-//  1. Stage: insert the new records as documents that are `pending`, which no read shows.
-//  2. Decide: swap the head, and note in it which keys change. From here on the commit is made.
-//  3. Finish: delete the former documents of these keys, publish the pending ones, and remove the note.
+// 1. Stage: insert the new records as `pending` documents, which reads ignore.
+// 2. Decide: swap the head, and list the changed keys in its `unfinished` field. This is the commit point.
+// 3. Finish: delete the old documents of these keys, publish the pending ones, and remove `unfinished`.
 //
-// Whoever finds a note finishes that commit before using its head, so a process may die at any point. Finishing only deletes
-// documents of earlier revisions and inserts none, so it does no harm if a process that was paused repeats it much later.
+// A process that finds `unfinished` set finishes that commit before using its head, so a process may crash at any
+// point. Finishing only deletes documents of earlier revisions and inserts none, so it is harmless if a process that
+// was paused repeats it much later.
 
 import type * as mongodb from 'mongodb';
 
@@ -27,10 +28,10 @@ import {
 import { loadDriver, refusalOf, type Reason, type ServerSettings } from './server.js';
 
 const HEAD_ID = 'meshstore-head';
-/** How the router of a sharded cluster introduces itself. */
+/** The `msg` in the `hello` response of a sharded cluster's router. */
 const ROUTER = 'isdbgrid';
 const DUPLICATE_KEY = 11_000;
-/** Its code, BadValue, has many other causes. */
+/** Matched by message, because the error code, BadValue, has many other causes. */
 const MISSING_INDEX = /hint provided does not correspond to an existing index/;
 /** Unauthorized, AuthenticationFailed, InvalidNamespace, DocumentValidationFailure, the errors of Atlas, and OutOfDiskSpace. */
 const REASONS: Record<string, Reason> = {
@@ -57,7 +58,7 @@ interface RecordDocument {
   key: string;
   value: mongodb.Binary;
   revision: number;
-  /** The commit that has staged it. */
+  /** The head of the commit that staged this document. Removed when the document is published. */
   pending?: Head;
 }
 
@@ -135,7 +136,7 @@ export class MongoDb implements Database {
     const rest = isMade
       ? this.#once(head, () => this.#finish({ head, revision, unfinished }))
       : this.#records.deleteMany({ pending: head });
-    // The outcome is known. If the rest fails, the next read or commit does it.
+    // The outcome is already known. If the cleanup fails, the next read or commit completes it.
     await rest.catch(() => undefined);
     return isMade;
   }
@@ -173,10 +174,10 @@ export class MongoDb implements Database {
     return this.#collection();
   }
 
-  /** Whatever the URL says: each step must survive a crash before the next is made, and reads must see it. */
+  /** Overrides the URL's settings: each commit step must be durable before the next starts, and visible to reads. */
   #collection<D extends mongodb.Document>(): mongodb.Collection<D> {
     return this.#client.db().collection(this.#collectionName, {
-      // A standalone server that is asked for a majority responds without waiting for its journal.
+      // With `w: 'majority'`, a standalone server responds without waiting for its journal.
       writeConcern: { w: this.#isStandalone ? 1 : 'majority', journal: true },
       readConcern: { level: 'local' },
       readPreference: 'primary',
@@ -214,7 +215,7 @@ export class MongoDb implements Database {
     );
   }
 
-  /** Lets the calls of this process share the work of finishing a commit. */
+  /** Deduplicates concurrent attempts in this process to finish the same commit. */
   #once(head: Head, finish: () => Promise<void>): Promise<void> {
     const finishing = this.#finishing.get(head) ?? finish().finally(() => this.#finishing.delete(head));
     this.#finishing.set(head, finishing);
@@ -222,7 +223,7 @@ export class MongoDb implements Database {
   }
 
   async #help(head: Head): Promise<void> {
-    // A read may show a decision that a crash would undo. Once this write is acknowledged, it is safe to act on.
+    // A read may return a head swap that is not yet durable. Once this write is acknowledged, the swap is durable.
     const filter = { _id: HEAD_ID, head, unfinished: { $exists: true } };
     const decided = await this.#heads.findOneAndUpdate(filter, { $inc: { helpers: 1 } });
     if (decided) await this.#finish(decided);
@@ -234,7 +235,7 @@ export class MongoDb implements Database {
       { deleteMany: { filter: { pending: { $gt: '', $ne: head }, revision: { $lte: revision } } } },
       { updateMany: { filter: { pending: head }, update: { $unset: { pending: true } } } },
     ]);
-    // Others trust the documents as soon as the note is gone. So it is removed only after they are in the journal.
+    // Readers trust the documents once `unfinished` is gone, so it is removed only after they are journaled.
     await this.#heads.updateOne({ _id: HEAD_ID, head }, { $unset: { unfinished: true } }, MAY_BE_LOST);
     this.#finished = head;
   }

@@ -23,7 +23,7 @@ import {
 import { ConnectionLost } from '../layered/failures.js';
 import { loadDriver, refusalOf, type Reason, type ServerSettings } from './server.js';
 
-/** How much longer than the server the client waits for a statement, so that the server's timeout comes first. */
+/** How much longer the client's statement timeout is than the server's, so that the server's fires first. */
 const RESPONSE_GRACE_MS = 1_000;
 
 const UNDEFINED_TABLE = '42P01';
@@ -55,7 +55,7 @@ export class PostgreSql implements Database {
   constructor(settings: ServerSettings) {
     this.#settings = settings;
     this.#table = `"${settings.name}"`;
-    // The pool would read the URL only when it connects, and a mistake in it would look like a lost connection.
+    // Parse the URL now. The pool parses it only on connecting, where a typo would look like a lost connection.
     void new this.#driver.Client(settings.url);
     this.#pool = this.#newPool({ statement_timeout: settings.timeoutMs });
   }
@@ -100,7 +100,7 @@ export class PostgreSql implements Database {
     try {
       return await this.#changeIf(swap, [Buffer.from(parent), Buffer.from(head)], changes);
     } catch (error) {
-      // This is how a lost race ends if the database's default isolation is stricter than read committed.
+      // A lost race is reported this way if the database's default isolation level is stricter than read committed.
       if (this.#codeOf(error) === SERIALIZATION_FAILURE) return false;
       throw error;
     }
@@ -145,7 +145,7 @@ export class PostgreSql implements Database {
       keepAlive: true,
       allowExitOnIdle: true,
     });
-    // The pool drops an idle connection that breaks. Without a listener the event would end the process.
+    // The pool drops an idle connection that breaks. Without a listener the error event would crash the process.
     return pool.on('error', () => undefined);
   }
 
@@ -184,7 +184,7 @@ export class PostgreSql implements Database {
     );
   }
 
-  /** Makes changes if the statement `guard` returns a row. Its parameters begin with `$4`. */
+  /** Applies the changes if the statement `guard` returns a row. The parameters of `guard` start at `$4`. */
   async #changeIf(guard: string, parameters: Buffer[], changes: Changes): Promise<boolean> {
     const { puts, deletions } = splitChanges(changes);
     const { rowCount } = await this.#query(

@@ -23,10 +23,13 @@ import {
 } from '../layered/database.js';
 import { loadDriver, refusalOf, type Reason, type ServerSettings } from './server.js';
 
-/** The undo log may take this fraction of `maxmemory`. */
+/** The undo log may use up to `maxmemory / LOG_SHARE` bytes. */
 const LOG_SHARE = 8n;
 
-/** Begins each script. If one key is missing and the other has the head, the error names the missing one. */
+/**
+ * The preamble of every script. If one of the two Redis keys is missing and the other has the head, the error names the
+ * missing one.
+ */
 const READ_HEAD = `
   local records, order = KEYS[1], KEYS[2]
   local head, size = redis.call('HGET', records, ''), redis.call('HLEN', records)
@@ -44,8 +47,8 @@ const GET = `${READ_HEAD}
   return {head, redis.call('TIME'), values}`;
 
 /**
- * A full Redis refuses a script only at its first write, and only if that one may need memory. So a script is never cut short,
- * and one that begins with a deletion is always run.
+ * When out of memory, Redis rejects a script only at its first write, and only if that write may allocate. So a script
+ * is never interrupted halfway, and one that begins with a deletion always runs.
  */
 const CHANGE = `${READ_HEAD}
   local parent, next_head, makes_room, deletions = ARGV[1], ARGV[2], ARGV[3] == 'true', tonumber(ARGV[4])
@@ -72,7 +75,7 @@ const REASONS: Record<string, Reason> = {
   OOM: 'full',
 };
 
-/** The type `$` of the protocol. Not every version of the driver exports it. */
+/** The RESP type byte `$`. Not every version of the driver exports it. */
 const BULK_STRING = 36;
 
 type Client = redis.RedisClientType<{}, {}, {}, 2>;
@@ -101,7 +104,7 @@ export class Redis implements Database {
 
   constructor(settings: ServerSettings) {
     this.#settings = settings;
-    // The braces keep both keys on one shard behind a proxy.
+    // The braces are a hash tag, which keeps both keys on one shard behind a proxy.
     this.#records = `{${settings.name}}:records`;
     this.#order = `{${settings.name}}:order`;
     this.#client = this.#newClient();
@@ -180,7 +183,7 @@ export class Redis implements Database {
     return new Unavailable(`unavailable: the Redis key ${missing} is missing: ${await this.#causeOfLoss()}; ${remedy}`);
   }
 
-  /** Warns if the store has gone back in time. */
+  /** Records the head's revision, and warns if it has decreased, which means that data was lost. */
   #noteHead(head: Head): void {
     const [before, revision] = [this.#revision, revisionOf(head)];
     this.#revision = revision;
@@ -191,7 +194,7 @@ export class Redis implements Database {
     );
   }
 
-  /** Redis does not record which keys it has evicted, so this is the likely cause. */
+  /** Returns the likely cause of a data loss. It is a guess, since Redis does not record which keys it evicted. */
   async #causeOfLoss(otherCause = 'it was evicted or deleted'): Promise<string> {
     const { evictingPolicy, hasEvicted } = await this.#info();
     if (!evictingPolicy || !hasEvicted) return otherCause;
@@ -218,13 +221,13 @@ export class Redis implements Database {
       this.#connecting = this.#client.connect();
     }
     const client = this.#client;
-    // The driver has no timeout for a command that it has sent. This timer also keeps the process alive meanwhile.
+    // The driver has no timeout for a command once it is sent. This timer also keeps the process alive.
     const timer = setTimeout(() => disconnect(client), this.#settings.timeoutMs);
     try {
       await this.#connecting;
       return await client.sendCommand<Reply>(command, { typeMapping: { [BULK_STRING]: Buffer }, timeout: undefined });
     } catch (error) {
-      // A new connection may lead to the new primary.
+      // Reconnect, since a new connection may reach the new primary.
       if (!this.refusal(error) || String(error).includes('READONLY')) disconnect(client);
       throw error;
     } finally {
@@ -236,7 +239,7 @@ export class Redis implements Database {
     const { url, timeoutMs } = this.#settings;
     const socket = { connectTimeout: timeoutMs, reconnectStrategy: false as const };
     const client: Client = this.#driver.createClient({ url, RESP: 2, socket });
-    // The commands fail with the same error. Without a listener the event would end the process.
+    // Pending commands fail with the same error. Without a listener the error event would crash the process.
     client.on('error', () => undefined);
     client.unref();
     return client;

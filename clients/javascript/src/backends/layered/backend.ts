@@ -34,7 +34,7 @@ import { Writer } from './writer.js';
 
 interface Settings extends Bounds {
   deadlineMs: number;
-  /** Texts that no error may show. */
+  /** Strings that are redacted from error messages. */
   secrets: readonly string[];
 }
 
@@ -75,7 +75,7 @@ export class LayeredBackend implements Backend {
     const database = { ...translated, get: batched((keys) => translated.get(keys)) };
     try {
       const properties = await database.open();
-      // Refuses a format that is not known, before the sweeper touches it.
+      // Reject an unknown format before the sweeper touches the data.
       revisionOf((await database.get([])).head);
       return new LayeredBackend(database, { ...settings, ...properties });
     } catch (error) {

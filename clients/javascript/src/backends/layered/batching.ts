@@ -1,10 +1,10 @@
-// Under load, reads that wait for the database share a request. A read never joins one that was sent already, so it still shows
-// everything that was committed before it began.
+// Batches reads: under load, queued reads share one database request. A read never joins a request that is already in
+// flight, so it still sees everything that was committed before it began.
 
 import type { Database, Reading } from './database.js';
 
 const REQUESTS_AT_ONCE = 4;
-/** A request takes no further reads once it has this many keys. */
+/** No more reads are added to a request once it has this many keys. */
 const REQUEST_KEYS = 100;
 
 interface Read {

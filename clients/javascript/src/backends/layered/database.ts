@@ -3,7 +3,7 @@
 
 import { Unavailable, type MeshstoreError } from '../../errors.js';
 
-/** Names a state of the store, like a commit in git: `format:revision:random`. A database only stores and compares it. */
+/** Identifies a state of the store, like a git commit: `format:revision:random`. Opaque to the database. */
 export type Head = string;
 
 /** The head of a store that was never written. */
@@ -21,9 +21,9 @@ export interface Range {
 export interface Reading {
   /** In the order of the request. */
   values: (Uint8Array | undefined)[];
-  /** The head when the values were read, or afterwards. */
+  /** The head at or after the time the values were read. */
   head: Head;
-  /** Whether the values are known to be those of `head`. */
+  /** Whether the values are known to be exactly as of `head`. */
   isExact: boolean;
   /** The database's clock, which all processes share. */
   nowMs: bigint;
@@ -45,8 +45,9 @@ export interface Properties {
 }
 
 /**
- * Reads need no isolation. They show every commit up to the last head that `get` has returned, and may show anything for the keys
- * that later commits change. Methods throw the errors of their driver, never retry, and connect again when they are next called.
+ * Reads need no isolation. They must reflect every commit up to the last head that `get` returned, and may return
+ * anything for keys that later commits change. Methods throw their driver's errors, never retry, and reconnect on the
+ * next call.
  */
 export interface Database {
   readonly name: string;
@@ -59,13 +60,16 @@ export interface Database {
   /** The first keys of a range, in order. */
   keys(range: Range, limit: number): Promise<string[]>;
 
-  /** Makes all changes and moves the head, if the head is still `parent`. Otherwise changes nothing, and returns false. */
+  /** Applies all changes and advances the head if it is still `parent`. Otherwise changes nothing and returns false. */
   commit(commit: Commit): Promise<boolean>;
 
-  /** Changes records that are not part of any state: hints and garbage. It need not be atomic. */
+  /** Writes unversioned records (hints and garbage) outside a commit. It need not be atomic. */
   write(changes: Changes): Promise<void>;
 
-  /** Translates an error after which nothing was changed, and which would happen again. All others count as a lost connection. */
+  /**
+   * Translates a permanent error that changed nothing. Returns `undefined` for all other errors, which are treated as a
+   * lost connection.
+   */
   refusal(error: unknown): MeshstoreError | undefined;
 
   close(): Promise<void>;
@@ -77,7 +81,10 @@ export function revisionOf(head: Head): bigint {
   throw new Unavailable('unavailable: the store has a format that this version of meshstore does not know');
 }
 
-/** The random part tells commits of one revision apart: those of two processes, or those before and after a loss of data. */
+/**
+ * Creates a head. The random part distinguishes commits with the same revision: from two processes, or from before and
+ * after a data loss.
+ */
 export function newHead(revision: bigint): Head {
   return `meshstore1:${revision}:${randomId()}`;
 }
@@ -93,7 +100,7 @@ export function splitChanges(changes: Changes): { puts: { key: string; value: Ui
   };
 }
 
-/** The error for a table, collection or key that has the store's name, but not its content. */
+/** The error for a table, collection or key that has the store's name but holds another application's data. */
 export function foreignData(what: string): Unavailable {
   return new Unavailable(`unavailable: ${what} belongs to another program; choose another name`);
 }

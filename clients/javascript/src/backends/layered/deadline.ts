@@ -3,7 +3,7 @@
 import { DeadlineExceeded, OutcomeUnknown, type MeshstoreError } from '../../errors.js';
 import { ConnectionLost } from './failures.js';
 
-/** The longest pause before connecting again. */
+/** The maximum delay before reconnecting. */
 export const RECONNECT_MS = 200;
 
 export class Deadline {
@@ -13,7 +13,7 @@ export class Deadline {
   failure: ConnectionLost | undefined;
   #error: MeshstoreError | undefined;
 
-  /** Runs `work`, and stops waiting for it after this many milliseconds, or with the signal. */
+  /** Runs `work`, and stops waiting for it after `deadlineMs` or when the signal aborts. */
   static run<R>(deadlineMs: number, work: (deadline: Deadline) => Promise<R>, signal?: AbortSignal): Promise<R> {
     const deadline = new Deadline();
     let expire: () => void;

@@ -6,7 +6,7 @@ import type { Database } from './database.js';
 /** The database did not respond, or failed transiently. A read can be retried; a commit may have been applied. */
 export class ConnectionLost extends Unavailable {}
 
-/** The same database, throwing only `MeshstoreError`. The driver's error is not kept as a cause, since it may hold a secret. */
+/** Wraps a database to throw only `MeshstoreError`. The driver's error is not the `cause`: it may hold a secret. */
 export function withOwnErrors(database: Database, secrets: readonly string[]): Database {
   let isClosed = false;
 
@@ -42,7 +42,7 @@ export function withOwnErrors(database: Database, secrets: readonly string[]): D
 
 /** The message of a driver's error, without secrets. */
 export function reasonOf(error: unknown, secrets: readonly string[]): string {
-  // If a host has several addresses, Node.js reports an error without a message, and one for each address inside it.
+  // If a host has several addresses, Node.js throws an `AggregateError` with no message and one error per address.
   const { message, errors } = Object(error) as Partial<AggregateError>;
   const reason = message || errors?.join('; ') || String(error);
   return secrets.reduce((text, secret) => text.replaceAll(secret, '***'), reason);

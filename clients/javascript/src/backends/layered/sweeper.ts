@@ -1,5 +1,5 @@
-// Removes what nobody can read any more: expired values, the data of cleared namespaces, and the old end of the undo log.
-// Every process with an open store sweeps. Each step may be repeated, interrupted, or made by two of them at once.
+// Removes data that is no longer readable: expired values, the data of cleared namespaces, and old undo log entries.
+// Every process with an open store sweeps. Each step may be repeated, interrupted, or run by two processes at once.
 
 import type { Database, Range } from './database.js';
 import { Deadline } from './deadline.js';
@@ -46,7 +46,7 @@ export class Sweeper {
   }
 
   #start(): void {
-    // Nobody waits for a sweep, and the next one does what this one could not.
+    // Errors are ignored: no caller awaits a sweep, and the next sweep picks up the remaining work.
     this.#sweeping ??= this.#sweep()
       .catch(() => undefined)
       .finally(() => (this.#sweeping = undefined));

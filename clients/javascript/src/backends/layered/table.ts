@@ -36,7 +36,7 @@ export interface StoredValue {
 }
 
 export class Table {
-  /** Its counts include expired values; those of `show` do not. */
+  /** The counts here include expired values; the counts that `show` returns do not. */
   readonly info: v1.NamespaceInfo;
   readonly exists: boolean;
   readonly #context: CallContext;
@@ -98,7 +98,7 @@ export class Table {
     return expected((await this.entries([value]).next()).value ?? undefined);
   }
 
-  /** Yields the keys that have a prefix, in order and in batches. `from` is the first that matters. */
+  /** Yields the keys that have a prefix, in order and in batches, starting at `from`. */
   async *keys({ prefix = '', from = prefix }: { prefix?: string; from?: string }): AsyncGenerator<string[], void> {
     const range = { ...layout.withPrefix(this.recordKey(prefix)), from: this.recordKey(from) };
     const start = this.recordKey('').length;
@@ -149,7 +149,7 @@ export class Table {
     return this.#mayHaveExpired;
   }
 
-  /** Leaves all values to the sweeper, so that the commit is small however many there are. */
+  /** Switches to a new prefix and leaves the old values to the sweeper, so the commit is small at any size. */
   clear(): void {
     this.#context.draft.set(layout.GARBAGE + this.#record.prefix, MARK);
     this.#record.prefix = this.#newPrefix();
@@ -221,7 +221,7 @@ export class Table {
 
 type Stamps = Omit<Version, '$typeName'>;
 
-/** The version of something that the call writes. A transaction that writes it twice counts once. */
+/** The next version of an object that the call writes. Two writes in one transaction increment it only once. */
 export function nextVersion({ revision, nowMs }: CallContext, present: Stamps | undefined): Stamps {
   return {
     createdAtMs: present?.version ? present.createdAtMs : nowMs,

@@ -6,7 +6,7 @@ import { compareTexts, NAMESPACES, withPrefix } from './records/layout.js';
 import { scan } from './records/view.js';
 import { DEFAULT_NAMESPACE, Table, type CallContext } from './table.js';
 
-/** The data that a call accesses: some keys of a namespace, a whole namespace, or without one all namespaces. */
+/** The data that a call accesses: some keys of a namespace, a whole namespace, or (if none is set) all namespaces. */
 export interface Footprint {
   namespace?: string;
   keys?: string[];
@@ -58,14 +58,14 @@ export class Tables {
     return [...names].toSorted(compareTexts);
   }
 
-  /** These namespaces, or else all. */
+  /** Opens the named namespaces, or all of them if `names` is omitted. */
   async tables(names?: string[]): Promise<Table[]> {
     const wanted = names ?? (await this.names());
     await this.context.draft.prefetch(wanted.map((name) => NAMESPACES + name));
     return Promise.all(wanted.map((name) => this.table(name)));
   }
 
-  /** Reads what several calls will need, with few requests. */
+  /** Prefetches the records that several calls will need, in batched requests. */
   async prefetch(footprints: Footprint[]): Promise<void> {
     await this.context.draft.prefetch(namespaceKeys(footprints));
     const recordKeys: string[][] = [];

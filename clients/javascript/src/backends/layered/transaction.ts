@@ -1,5 +1,5 @@
-// An interactive transaction. It is optimistic, and lives in this process: its calls run on a draft that nobody else sees. The
-// commit checks that what they depended on is unchanged, and runs the writes again on the newest data, as one write.
+// An interactive transaction. It is optimistic and local to this process: its calls run on a private draft. The commit
+// checks that the data they depended on is unchanged, and replays the writes on the newest data as a single write.
 
 import { invalid, TransactionAborted, ViewTooOld } from '../../errors.js';
 import type { Call } from './calls/call.js';
@@ -17,7 +17,7 @@ type Fingerprints = Map<string, string>;
 export class Transaction {
   readonly #snapshots: Snapshots;
   readonly #isSerializable: boolean;
-  /** The committed data that it reads, and its own changes on top of that. */
+  /** The committed data that the transaction reads. `#draft` holds its own changes on top of that. */
   #base: Workspace;
   #draft: Draft;
   readonly #writes: Call[] = [];
@@ -38,7 +38,7 @@ export class Transaction {
     }
   }
 
-  /** Returns the revision of its writes. */
+  /** Commits the transaction, and returns the revision of its writes. */
   async commit(writer: Writer, deadline: Deadline): Promise<bigint> {
     if (this.#writes.length === 0) return this.#base.snapshot.revision;
     const { revision } = await writer.write({
@@ -59,7 +59,7 @@ export class Transaction {
     if (!this.#isSerializable) await this.#refresh(footprint, deadline);
     const context = { ...this.#base, revision: UNCOMMITTED, deadline };
     const fingerprints = await fingerprintsOf(context, footprint);
-    // A call that fails also reveals something about the data to its caller.
+    // Record the dependency before running the call, since even a failed call reveals something about the data.
     if (this.#isSerializable ? !call.isBlind : call.isConditional) this.#dependencies.push({ footprint, fingerprints });
     const draft = new Draft(this.#draft);
     const { result } = await Tables.run({ ...context, draft }, call.work);
@@ -73,7 +73,7 @@ export class Transaction {
     return { ...result, revision: this.#base.snapshot.revision };
   }
 
-  /** Moves on to the newest data, if that makes a difference to a call. */
+  /** Rebases the transaction onto the newest snapshot if any data in `footprint` has changed. */
   async #refresh(footprint: Footprint, deadline: Deadline): Promise<void> {
     const newest = await this.#snapshots.newest();
     const context = { ...newest, revision: UNCOMMITTED, deadline };

@@ -63,7 +63,7 @@ export class Transactions {
 
   commit(id: string, deadline: Deadline): Promise<object> {
     return this.#inOrder(id, async (transaction) => {
-      // From now on it can neither time out nor be committed again, whatever becomes of this commit.
+      // End the transaction first, so that it can neither time out nor be committed again, whatever the outcome.
       this.#end(id, 'has ended with its commit');
       return { revision: await transaction.commit(this.#writer, deadline) };
     });

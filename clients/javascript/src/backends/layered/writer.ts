@@ -1,5 +1,5 @@
-// Commits the writes of this process. It runs those that are waiting on the newest snapshot, each with a revision of its own, and
-// commits them together. If another process has committed meanwhile, it runs them again.
+// Group commit for the writes of this process. The queued writes run on the newest snapshot, each with its own
+// revision, and are committed together. If another process has committed meanwhile, they run again.
 //
 // A commit is sent once, so no write is applied twice. If the response is lost, the undo log reveals the outcome.
 
@@ -14,7 +14,7 @@ import { trimToOffset } from './records/trim.js';
 import { Turn } from './records/turn.js';
 import { namespaceKeys, Tables, type Footprint, type Work } from './tables.js';
 
-/** A commit takes no further writes once it has this many keys or bytes. */
+/** No more writes are added to a commit once it has this many keys or bytes. */
 const GROUP_KEYS = 256;
 const GROUP_BYTES = 1 << 20;
 /** The maximum delay before checking again whose turn it is. */
@@ -41,9 +41,9 @@ interface Job extends Write<unknown> {
 
 /** The writes of one commit, after they have run. */
 interface Group {
-  /** Delivers each job's result. A refusal waits for the commit, too, since it may be caused by an earlier write of the group. */
+  /** Delivers each job's result. Errors wait for the commit too, since an earlier write in the group may cause them. */
   settlers: Map<Job, () => void>;
-  /** Those that have changed something. */
+  /** The jobs that changed data. */
   changing: Job[];
 }
 
@@ -124,7 +124,7 @@ export class Writer {
     return true;
   }
 
-  /** Returns whether the commit was made. */
+  /** Returns whether the commit was applied. */
   async #commit({ snapshot, draft, nowMs }: Workspace, jobs: Job[], turn: Turn): Promise<boolean> {
     const revision = snapshot.revision + BigInt(jobs.length);
     const makesRoom = jobs.every((job) => job.makesRoom);
@@ -144,13 +144,16 @@ export class Writer {
     });
     for (const { deadline } of jobs) deadline.mayHaveApplied = isMade;
     if (isMade && commit.trimOffset !== undefined) {
-      // If it fails, the next one catches up.
+      // If this trim fails, the next one catches up.
       this.#trimming = trimToOffset(this.#database, commit.trimOffset).catch(() => undefined);
     }
     return isMade;
   }
 
-  /** Returns whether a commit without a response was made. If that stays unknown, its jobs fail, and are not run again. */
+  /**
+   * Determines whether a commit whose response was lost was applied. If that cannot be determined, its jobs fail and
+   * are not retried.
+   */
   async #learnOutcome(commit: Commit, jobs: Job[]): Promise<boolean> {
     while (jobs.some(({ deadline }) => !deadline.isOver)) {
       try {

@@ -39,7 +39,7 @@ export class Aggregate<Data = unknown, NotNull extends boolean = boolean, Tables
   }
 }
 
-/** The number of rows, or of those in which a column is not `null`. */
+/** Counts the rows, or only those in which `column` is not `null`. */
 export function count<Tables extends string = never>(
   column?: ColumnOf<Tables>,
 ): Aggregate<number, true, NoInfer<Tables>> {

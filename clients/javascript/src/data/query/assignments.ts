@@ -29,7 +29,7 @@ export type ConflictAssignments<T extends Table> = {
   [K in keyof T['$inferSelect']]?: Assignable<T['$inferSelect'][K]> | Excluded<T['$inferSelect'][K]>;
 };
 
-/** For `set`: the store adds to the value of a `notNull` column, so that no concurrent change is lost. `by` may be negative. */
+/** For use in `set`: atomically adds `by`, which may be negative, to a `notNull` column. */
 export function increment<By extends Amount>(by: By): Increment<By> {
   return { [KIND]: 'increment', by };
 }

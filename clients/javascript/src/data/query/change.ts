@@ -31,7 +31,10 @@ export class Change<T extends Table, Result = WriteResult> extends Write<Result>
     this.#update = update;
   }
 
-  /** Adds a condition to those given before. The statement is refused if it, or a part of it, is `undefined`. */
+  /**
+   * Adds a condition, combined with earlier ones by AND. The statement is refused if the condition, or any part of it,
+   * is `undefined`.
+   */
   where(condition: Condition<NameOf<T>> | undefined, ...more: never[]): this {
     this.#where = allOf(this.#where, condition, ...more);
     return this;

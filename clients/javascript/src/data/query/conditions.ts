@@ -1,4 +1,5 @@
-// The operators of `where`. Each checks its value against the type of the column at once, so no value can become an operator.
+// The operators of `where`. Each immediately validates its value against the column's type, so a value can never be
+// interpreted as an operator.
 
 import { invalid } from '../../errors.js';
 import { listOf, text } from '../../input.js';
@@ -15,7 +16,7 @@ export interface Condition<Tables extends string = AnyTables> {
   readonly _?: { table: Tables };
   /** @internal */
   readonly predicate: Predicate;
-  /** @internal Whether a part of it was `undefined`, and is left out. */
+  /** @internal Whether any part of the condition was `undefined` and was dropped. */
   readonly hasOmission?: boolean;
 }
 
@@ -47,7 +48,7 @@ export const lte = comparison('$lte');
 /** Parts that are `undefined` are left out. `update` and `delete` refuse such a condition. */
 export const and = ((...parts) => (parts.every(isOmitted) ? undefined : combine('and', parts))) as Junction;
 
-/** Leaves out parts as `and` does. Without any argument it matches no row. */
+/** Drops `undefined` parts, like `and`. Without any argument it matches no row. */
 export const or = ((...parts) =>
   parts.length > 0 && parts.every(isOmitted) ? undefined : combine('or', parts)) as Junction;
 
@@ -57,9 +58,9 @@ export const ilike: Like = (column, pattern) => matching(column, pattern, 'ilike
 export const notLike: Like = (column, pattern) => not(like(column, pattern));
 export const notIlike: Like = (column, pattern) => not(ilike(column, pattern));
 
-/** The array has all of the values. */
+/** The array contains all of the values. */
 export const arrayContains = arrayComparison('arrayContains');
-/** The array has no other values. */
+/** Every element of the array is among the values. */
 export const arrayContained = arrayComparison('arrayContained');
 /** The array contains at least one of the values. */
 export const arrayOverlaps = arrayComparison('arrayOverlaps');

@@ -15,7 +15,7 @@ export type Expression<Data = unknown, Tables extends string = string> =
 // oxlint-disable-next-line typescript/no-explicit-any
 export type AnyTables = any;
 
-/** A row while a query runs: values by the labels of their expressions, and the ids of its documents. What is missing is null. */
+/** A row during query execution: its values by expression label, and its document ids. A missing entry means null. */
 export type Row = ReadonlyMap<string, Value | null>;
 
 /** The label under which a row holds its document id for this table. */
@@ -38,7 +38,7 @@ export function scalarOf(given: unknown, operation: string): Expression {
   return refuse(`${operation} on ${expression.label}`, 'it holds JSON or an array; give the value a column of its own');
 }
 
-/** The columns that expressions read, each once. */
+/** The distinct columns that the expressions read. */
 export function columnsOf(expressions: readonly Expression[]): Column[] {
   return [...new Set(expressions.flatMap((one) => (is(one, 'aggregate') ? (one.column ?? []) : one)))];
 }
@@ -47,7 +47,7 @@ export function belongsTo(expression: Expression, table: TableDefinition): expre
   return is(expression, 'column') && expression.table.name === table.name;
 }
 
-/** Throws unless all are columns of these tables. */
+/** Throws `InvalidArgument` unless every expression is a column of one of these tables. */
 export function checkColumns(expressions: readonly Expression[], tables: readonly TableDefinition[]): void {
   const stranger = expressions.find((expression) => !tables.some((table) => belongsTo(expression, table)));
   if (stranger) throw invalid(stranger.label, `is no column of ${tables.map(({ name }) => name).join(' or ')}`);

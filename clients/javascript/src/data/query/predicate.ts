@@ -1,7 +1,7 @@
 // Conditions as data, in negation normal form: `not` is pushed down to the tests of single values.
 //
-// That gives SQL's three-valued logic with two values. A test of null is unknown, and so is its negation. With only `and` and `or`
-// above it, unknown selects the same rows as false.
+// This implements SQL's three-valued logic with plain booleans. A test on null is unknown, and so is its negation. With
+// only `and` and `or` above it, unknown selects the same rows as false.
 
 import type { Value } from '../schema/data-type.js';
 import type { Expression } from './expression.js';

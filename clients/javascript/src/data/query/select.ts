@@ -81,7 +81,7 @@ export class Select<
     return this.#join('left', table, on);
   }
 
-  /** Adds a condition to those given before. */
+  /** Adds a condition, combined with earlier ones by AND. */
   where(...conditions: [Condition<NameOf<From | Joined>> | undefined]): this {
     this.#where = allOf(this.#where, ...conditions);
     return this;

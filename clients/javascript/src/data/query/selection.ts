@@ -13,7 +13,7 @@ export interface Selection<Tables extends string = string> {
   readonly [name: string]: Expression<unknown, Tables> | Table<Tables> | Selection<Tables>;
 }
 
-/** A row of the result. `Optional` are the names of the tables of left joins. */
+/** A result row. `Optional` is the union of the names of left-joined tables. */
 export type Selected<S, Optional extends string = never> = { -readonly [K in keyof S]: Member<S[K], Optional> } & {};
 
 type Member<M, Optional extends string> = M extends Aggregate
@@ -40,7 +40,7 @@ export interface Shape {
   resultOf(row: Row): unknown;
 }
 
-/** A nested object whose members are all of one `optional` table is null if the row has no match in that table. */
+/** A nested object whose members all belong to one `optional` table is null if the row has no match in that table. */
 export function shapeOf(selection: unknown, argument: string, optional: readonly TableDefinition[] = []): Shape {
   const members = Object.entries(object(selection, argument)).map(([name, member]) => {
     return { name, ...memberShape(member, `${argument}.${name}`, optional) };
@@ -49,7 +49,7 @@ export function shapeOf(selection: unknown, argument: string, optional: readonly
     expressions: members.flatMap(({ expressions }) => expressions),
     resultOf: (row) => {
       const result = Object.fromEntries(members.map(({ name, resultOf }) => [name, resultOf(row)]));
-      // Only where it is needed: React wants plain objects, without `toJSON`, for the props of client components.
+      // Add `toJSON` only if needed: React requires plain objects for the props of client components.
       return Object.values(result).some(holdsBigint) ? serializable(result) : result;
     },
   };

@@ -20,7 +20,7 @@ export abstract class Statement<Result> implements Promise<Result> {
     try {
       return (await this.#session.statement(this.compile(), members(options, { signal }).signal)) as Result;
     } catch (error) {
-      // A statement with a wrong value has failed, too, although the store has not seen it.
+      // A statement that fails validation also fails the transaction, although it never reached the store.
       this.#session.fail(error);
       throw error;
     }
@@ -44,11 +44,11 @@ export abstract class Statement<Result> implements Promise<Result> {
     return this.execute().finally(onFinally);
   }
 
-  /** Returns the statement. Each one can be extended step by step. */
+  /** Returns the statement unchanged: every statement can already be built dynamically. */
   $dynamic(): this {
     return this;
   }
 
-  /** @internal Checks the statement as it is now, and returns what runs it. */
+  /** @internal Validates the statement in its current state, and returns a function that executes it. */
   protected abstract compile(): (session: Session) => Promise<unknown>;
 }

@@ -9,7 +9,7 @@ import { Statement } from './statement.js';
 
 /** The result of a write without `returning`. */
 export interface WriteResult {
-  /** How many rows of the table it has written. */
+  /** How many rows of the table were written. */
   rowCount: number;
 }
 

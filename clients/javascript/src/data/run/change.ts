@@ -12,18 +12,18 @@ import { idFilters, type Change, type TableRows } from './table-rows.js';
 
 /** The maximum number of documents that the store changes at one revision. */
 const MAX_CHANGED_ROWS = 4_000;
-/** A transaction can hold fewer, since its commit checks each row several times. */
+/** The row limit is lower in a transaction, since its commit checks each row several times. */
 const ROWS_PER_TRANSACTION = 1_000;
 
 export interface Target {
   table: TableDefinition;
-  /** The columns to return of each written row, if any. */
+  /** The columns to return for each written row, if any. */
   returning: readonly Column[] | undefined;
 }
 
 export interface Written {
   rowCount: number;
-  /** With `returning`. */
+  /** Set only with `returning`. */
   rows?: Row[];
 }
 
@@ -45,7 +45,8 @@ export async function deleteRows(session: Session, target: Target, where: Predic
   const { table, returning } = target;
   const { filter, residual } = pushDown(where, table);
   if (residual.length === 0 && !returning) {
-    // The store's count includes cascades. Only a transaction gives the exact one of several rows, if they fit into it.
+    // The store's count includes cascaded deletes. For several rows, an exact count needs a transaction, which is used
+    // only if the rows fit into one.
     const rows = session.rowsOf(table);
     const isOneRow = namesOneRow(where, table);
     const most = isOneRow ? 1 : await rows.count(filter);
@@ -63,8 +64,9 @@ export async function writtenRows(rows: TableRows, ids: readonly string[], { ret
 }
 
 /**
- * Calls `write` in a transaction, with the ids of the rows that match. As at PostgreSQL's default isolation, they are searched
- * before it, and tested again within it. A search within it would conflict with every write to a busy table.
+ * Calls `write` in a transaction with the ids of the matching rows. As at PostgreSQL's default isolation level, the
+ * rows are found before the transaction and rechecked inside it. Searching inside it would conflict with every write to
+ * a busy table.
  */
 async function withMatches(
   session: Session,

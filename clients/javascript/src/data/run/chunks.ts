@@ -2,7 +2,7 @@
 
 /** The maximum number of values of an `$in`. One call can also insert this many documents. */
 export const MAX_ITEMS = 1_000;
-/** For a longer list of values the store uses no index. */
+/** The longest list of values for which the store still uses an index. */
 const MAX_KEYS = 256;
 /** Limiting keys to this many characters leaves space for other conditions in a 256 KiB filter. */
 const MAX_KEY_CHARACTERS = 48_000;

@@ -1,4 +1,5 @@
-// Translates predicates into the store's filters. There a negation matches null, so each one excludes it.
+// Translates predicates into the store's filters. Unlike in SQL, a negated filter matches null, so each negation
+// excludes null explicitly.
 
 import { is } from '../kind.js';
 import { belongsTo } from '../query/expression.js';
@@ -11,10 +12,10 @@ import { relates } from './evaluate.js';
 
 export type Filter = Record<string, unknown>;
 
-/** A predicate in two parts, which must both hold. */
+/** A predicate split into a filter for the store and a residual for the client. Both must hold. */
 export interface Pushdown {
   filter: Filter;
-  /** What the store cannot test in the collection of the table. */
+  /** The predicates that the store cannot evaluate on this table's collection. */
   residual: Predicate[];
 }
 
@@ -35,7 +36,7 @@ export function matchAll(given: readonly Filter[]): Filter {
   return filters.length > 1 ? { $and: filters } : (filters[0] ?? {});
 }
 
-/** The filter on the fields of documents; `undefined` if there is none. */
+/** Translates a predicate into a filter on document fields; `undefined` if no filter can express it. */
 export function contentFilter(predicate: Predicate): Filter | undefined {
   if ('parts' in predicate) {
     const parts = predicate.parts.map(contentFilter);

@@ -1,7 +1,7 @@
-// Groups and aggregates.
+// Grouping and aggregation.
 //
-// The input is partial groups: single rows, or what the store has grouped. Those of the store are merged like rows, because it
-// distinguishes null from a missing field.
+// The input is partial groups: either single rows, or groups computed by the store. The store's groups must be merged
+// too, because the store distinguishes null from a missing field.
 
 import Big from 'big.js';
 
@@ -18,14 +18,14 @@ export interface Grouping {
 }
 
 export interface PartialGroup {
-  /** One of its rows. */
+  /** A representative row of the group. */
   row: Row;
   size: number;
   /** For each aggregate: the sum, minimum or maximum of its column, or `true` for a count; null if there are no values. */
   inputs: (Value | null)[];
 }
 
-/** A row for each group, which also has its aggregates. */
+/** Returns one row per group, extended with the group's aggregates. */
 export async function groupsOf(partials: AsyncIterable<PartialGroup>, { keys, aggregates }: Grouping): Promise<Row[]> {
   const groups = new Map<string, { row: Row; accumulators: Accumulator[] }>();
   const accumulatorsFor = (row: Row): Accumulator[] => {
@@ -34,7 +34,7 @@ export async function groupsOf(partials: AsyncIterable<PartialGroup>, { keys, ag
     groups.set(key, group);
     return group.accumulators;
   };
-  // Without keys there is one group, even of no rows.
+  // Without keys there is always one group, even if there are no rows.
   if (keys.length === 0) accumulatorsFor(new Map());
   for await (const { row, size, inputs } of partials) {
     for (const [at, accumulator] of accumulatorsFor(row).entries()) accumulator.add(inputs[at] ?? null, size);
@@ -53,7 +53,7 @@ export async function* singleRows(
   }
 }
 
-/** A pipeline can count rows, but not the values among them. */
+/** Whether a pipeline can compute this aggregate. It can count rows, but not non-null values. */
 export function storeCanCompute({ name, column }: Aggregate): boolean {
   if (name === 'count' || name === 'avg') return column?.notNull ?? true;
   return name !== 'countDistinct' && !column?.type.hasOwnOrder;

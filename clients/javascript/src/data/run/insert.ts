@@ -10,7 +10,7 @@ import { matcherOf } from './evaluate.js';
 import type { Session } from './session.js';
 import type { Change, TableRows, Values } from './table-rows.js';
 
-/** The columns of a unique index, and the condition of its rows. */
+/** The columns of a unique index, and its condition if it is partial. */
 export interface UniqueKey {
   columns: readonly Column[];
   where: Predicate;
@@ -19,7 +19,7 @@ export interface UniqueKey {
 export interface OnConflict {
   /** The unique key whose conflicts are handled. Default: all. */
   key?: UniqueKey;
-  /** What is done to the existing row, if it meets `where`. Default: nothing. */
+  /** The update to apply to the existing row if it matches `where`. Default: do nothing. */
   update?: { changeFor: (proposed: Values) => Change; where: Predicate };
 }
 

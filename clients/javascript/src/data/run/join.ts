@@ -1,4 +1,4 @@
-// Joins a table to rows: a hash join for each batch, which asks the store for the rows with the batch's keys.
+// Joins a table to a stream of rows: a hash join per batch, which fetches the rows that have the batch's keys.
 
 import { belongsTo, valueIn, type Expression, type Row } from '../query/expression.js';
 import { conjunctsOf, junction, membership, type Predicate } from '../query/predicate.js';
@@ -31,7 +31,7 @@ export function joinOf(kind: Join['kind'], table: TableDefinition, on: Predicate
   return refuse(`this join of ${table.name}`, 'it needs eq() of one of its columns and one of an earlier table');
 }
 
-/** Keeps the order of the rows. `columns` are those to read of the joined table. */
+/** Yields the joined rows in input order. `columns` are the columns to read from the joined table. */
 export async function* joined(
   session: Session,
   batches: AsyncIterable<Row[]>,
@@ -50,7 +50,7 @@ export async function* joined(
   }
 }
 
-/** The rows of the joined table by their keys. */
+/** Fetches the matching rows of the joined table, grouped by join key. */
 async function partnersOf(
   session: Session,
   batch: readonly Row[],

@@ -1,5 +1,5 @@
-// Runs a select. The store does what it can; the rest is done here, on a stream of rows that ends as soon as the result is known.
-// A query that needs several searches makes them all at one revision.
+// Runs a select. As much as possible is pushed down to the store; the rest is evaluated here, on a stream of rows that
+// ends as soon as the result is known. A query that needs several searches runs them all at one revision.
 
 import { belongsTo, columnsOf, type Expression, type Row } from '../query/expression.js';
 import { compareRows, type Ordering } from '../query/ordering.js';
@@ -22,7 +22,7 @@ export interface Query {
   table: TableDefinition;
   joins: readonly Join[];
   where: Predicate;
-  /** What it selects, sorts by, and tests in `having`. */
+  /** The expressions that the query selects, sorts by, or tests in `having`. */
   outputs: readonly Expression[];
   grouping?: Grouping & { having: Predicate };
   order: readonly Ordering[];
@@ -31,7 +31,7 @@ export interface Query {
   limit: number;
 }
 
-/** A query, and how its `where` is divided between the search of the first table and this process. */
+/** A query with its `where` split into a filter on the first table and a residual that is evaluated here. */
 interface Plan extends Query {
   filter: Filter;
   residual: Predicate[];
@@ -91,7 +91,7 @@ async function* matchingRows(
 ): AsyncGenerator<Row, void> {
   let rows = scan(session.rowsOf(plan.table), search, order);
   for (const join of plan.joins) {
-    // A condition on an inner table alone may as well be a part of its join, where the store tests it.
+    // Move conditions on an inner-joined table alone into its join, so that the store evaluates them.
     const own = plan.residual.filter((part) => expressionsOf(part).every((side) => belongsTo(side, join.table)));
     const on = join.kind === 'inner' ? junction('and', [join.on, ...own]) : join.on;
     const firstSize = plan.grouping ? Infinity : plan.offset + plan.limit;

@@ -1,8 +1,8 @@
-// Reads the first table of a query, in as much of the query's order as the store can give.
+// Scans the first table of a query, sorted by as much of the query's order as the store can provide.
 //
-// The store sorts null first and PostgreSQL last, and it sorts the values of an enum by their names. So the rows are split into
-// partitions that the store sorts correctly: by whether a key is null, and by the value of an enum. Each is a search. The
-// partitions of the first key follow each other, and those of later keys are merged.
+// The store sorts null first whereas PostgreSQL sorts it last, and the store sorts enum values by name. So the rows are
+// split into partitions that the store sorts correctly: by whether a sort key is null, and by enum value. Each
+// partition is one search. The partitions of the first sort key are concatenated; those of later keys are merged.
 
 import { belongsTo, type Row } from '../query/expression.js';
 import { compareRows, type Ordering } from '../query/ordering.js';
@@ -13,12 +13,12 @@ import type { Search, TableRows } from './table-rows.js';
 
 /** The maximum number of fields that the store sorts by. */
 const MAX_SORT_FIELDS = 8;
-/** Each partition may take a scan of the table. */
+/** Limits the partitions of a query, since each may cost a full table scan. */
 const MAX_PARTITIONS = 64;
 
 export type ColumnOrdering = Ordering & { expression: Column };
 
-/** The part of an order that `scan` can give. */
+/** The longest prefix of `order` that `scan` can sort by. */
 export function sortablePrefix(order: readonly Ordering[], table: TableDefinition): ColumnOrdering[] {
   const prefix: ColumnOrdering[] = [];
   let partitions = 1;
@@ -43,7 +43,7 @@ export function canSkip(order: readonly ColumnOrdering[]): boolean {
   return takesOneSearch(order.slice(1));
 }
 
-/** The rows of a search in this order. Its limit applies to each partition. */
+/** Yields the rows of a search in this order. The search's limit applies to each partition separately. */
 export async function* scan(
   rows: TableRows,
   search: Search,
@@ -74,7 +74,7 @@ export async function* scan(
   }
 }
 
-/** The filters of the partitions by one key, in its order. */
+/** The filters that partition the rows by one sort key, in sort order. */
 function partitionsOf({ expression: { name, type, notNull }, isDescending }: ColumnOrdering): Filter[] {
   if (notNull && !type.hasOwnOrder) return [{}];
   const names = type.hasOwnOrder ? (type.rules['enum'] as string[]) : undefined;
@@ -84,7 +84,7 @@ function partitionsOf({ expression: { name, type, notNull }, isDescending }: Col
   return isDescending ? filters.toReversed() : filters;
 }
 
-/** Merges streams that are in this order. It reads from one at a time. */
+/** Merges streams that are each sorted by `order`. It reads from one stream at a time. */
 async function* merged(
   streams: readonly AsyncGenerator<Row, void>[],
   order: readonly Ordering[],

@@ -6,9 +6,9 @@ import type { RunOptions } from '../../types.js';
 import type { TableDefinition } from '../schema/table.js';
 import { TableRows } from './table-rows.js';
 
-/** How often a transaction may find at its commit that others have taken one of its unique values. */
+/** How often a transaction is retried when its commit finds that a concurrent write took one of its unique values. */
 const MAX_LOST_RACES = 10;
-/** How often a read begins, if its revision is lost with a node or displaced by those of other readers. */
+/** The maximum attempts of a read whose revision is lost, through a node failure or eviction by other readers. */
 const MAX_READ_ATTEMPTS = 5;
 
 type Body<R> = (session: Session) => Promise<R>;
@@ -17,7 +17,7 @@ export class Session {
   readonly storage: Storage;
   readonly transactionId: string | undefined;
   readonly #signal: AbortSignal | undefined;
-  /** Settles when the statements so far have ended. */
+  /** Settles when all statements issued so far have finished. */
   #queue: Promise<unknown> = Promise.resolve();
   #failure: { error: unknown } | undefined;
   #hasEnded = false;
@@ -34,8 +34,8 @@ export class Session {
   }
 
   /**
-   * Runs a statement, which may be several calls. So those of a transaction run sequentially, and after one has failed half way,
-   * neither another one nor the commit may follow.
+   * Runs a statement, which may consist of several calls. Within a transaction, statements therefore run sequentially,
+   * and once one has failed, possibly halfway, later statements and the commit are refused.
    */
   async statement<R>(body: Body<R>, signal = this.#signal): Promise<R> {
     const session = new Session(this.storage, { transactionId: this.transactionId, signal });
@@ -54,7 +54,7 @@ export class Session {
     if (this.transactionId !== undefined) return body(this);
     for (let attempts = 1; ; attempts += 1) {
       try {
-        // Most reads end before the next flush.
+        // Most reads finish before the next flush, so only retries ask the node to keep the revision.
         return await body(new Session(this.storage.atOneRevision({ keep: attempts > 1 }), { signal: this.#signal }));
       } catch (error) {
         if (!(error instanceof ViewTooOld) || attempts === MAX_READ_ATTEMPTS) throw error;
@@ -75,7 +75,7 @@ export class Session {
           return result;
         }, options);
       } catch (error) {
-        // The next attempt meets the duplicate in its statement, which may handle it.
+        // Retry: the next attempt hits the duplicate in its statement, which may handle the conflict.
         if (!isCommitting || !(error instanceof AlreadyExists) || lostRaces === MAX_LOST_RACES) throw error;
       }
     }

@@ -1,4 +1,4 @@
-// The documents of a collection as the rows of a table. All calls that statements make of the store are here.
+// Presents the documents of a collection as table rows. Statements make all their store calls through this.
 
 import type { Collection } from '../../collection.js';
 import type { JsonText } from '../../json.js';
@@ -27,7 +27,7 @@ export interface Search {
   limit?: number;
 }
 
-/** Reads a member of a document; with `isExact`, its numbers as the strings of their digits. */
+/** Reads a member of a document. With `isExact`, numbers are returned as strings, with all their digits. */
 export type Members = (name: string, isExact?: boolean) => Value | null;
 
 export class TableRows {
@@ -70,7 +70,7 @@ export class TableRows {
     for await (const result of this.#collection.aggregate(pipeline as [])) yield membersOf(result);
   }
 
-  /** Returns the ids. */
+  /** Inserts the rows, and returns their ids. */
   async insert(rows: readonly Values[]): Promise<string[]> {
     const ids: string[] = [];
     for (const some of chunks(rows, MAX_ITEMS)) ids.push(...(await this.#collection.insertMany(some.map(fieldsOf))));
@@ -82,13 +82,13 @@ export class TableRows {
     return (await this.#collection.update(filter as {}, updateOf(change))).matched;
   }
 
-  /** Updates the first row that matches, and returns it as it is then. */
+  /** Updates the first matching row, and returns the updated row. */
   async updateFirst(filter: Filter, change: Change): Promise<Row[]> {
     const document = await this.#collection.findAndUpdate(filter as {}, updateOf(change));
     return document ? [this.#rowOf(document, this.#table.columns)] : [];
   }
 
-  /** Returns how many rows were deleted, with those of other tables that a cascade has reached. */
+  /** Returns how many rows were deleted, including cascaded deletes in other tables. */
   delete(filter: Filter): Promise<number> {
     return this.#collection.delete(filter as {});
   }
@@ -119,7 +119,7 @@ function membersOf(document: unknown): Members {
   return (name, isExact) => {
     if (!Object.hasOwn(plain, name)) return null;
     if (!isExact) return plain[name] ?? null;
-    // `JSON.parse` of Node.js 20 does not show the digits of a number, so they are quoted first.
+    // In Node.js 20, `JSON.parse` does not expose the source text of a number, so numbers are quoted first.
     exact ??= JSON.parse(text.replace(STRING_OR_NUMBER, (token, string) => string ?? `"${token}"`)) as typeof plain;
     return exact[name] ?? null;
   };

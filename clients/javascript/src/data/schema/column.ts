@@ -1,4 +1,4 @@
-// A column: while it is being defined, and as a part of a table.
+// Columns: the builder that defines one, and the column as part of a table.
 
 import { invalid } from '../../errors.js';
 import { callback, members, nonEmptyText, oneOf } from '../../input.js';
@@ -18,7 +18,7 @@ const ACTIONS = {
 export interface ReferenceActions {
   /** Default: `restrict`. */
   onDelete?: 'restrict' | 'no action' | 'cascade' | 'set null';
-  /** Never happens, because the store refuses to change a primary key. */
+  /** Has no effect, because the store refuses to change a primary key. */
   onUpdate?: 'restrict' | 'no action' | 'cascade';
 }
 
@@ -141,7 +141,7 @@ export class Column<Data = unknown, NotNull extends boolean = boolean, TableName
   readonly name: string;
   /** @internal */
   readonly property: string;
-  /** @internal Names it in errors, and identifies it within a query: `users.createdAt`. */
+  /** @internal The column's name in errors and its identifier within a query, such as `users.createdAt`. */
   readonly label: string;
   /** @internal */
   readonly table: TableDefinition;

@@ -24,7 +24,7 @@ const enumValues: input.Check<string[]> = (given, argument) => {
 
 const dateMode = input.oneOf({ date: 'date', string: 'string' } as const);
 
-/** Makes a column of the arguments of the functions below: a name, options, or both. */
+/** Builds a column from the arguments of the functions below: a name, options, or both. */
 function column<Data, Checks extends Record<string, input.Check<unknown>>>(
   given: readonly unknown[],
   checks: Checks,

@@ -1,4 +1,4 @@
-// What the type of a column decides: the rules for the store, and how its values are converted and compared.
+// Column data types: each defines the store's schema rules, and how values are converted and compared.
 
 import Big from 'big.js';
 
@@ -14,15 +14,15 @@ export interface DataType {
   readonly encode: Check<Value>;
   /** Decodes a value for the application. Default: unchanged. */
   decode?(value: Value): unknown;
-  /** Rounds a value that is written. One that is only compared keeps its digits. */
+  /** Rounds a value before it is written. Values that are only compared are not rounded. */
   round?(value: Value): Value;
-  /** What is compared instead of the value. */
+  /** Maps a value to the key by which it is compared. */
   sortKey?(value: Value): string | number;
-  /** Its numbers may have more digits than those of JavaScript. */
+  /** Whether values may have more digits than a JavaScript number can hold. */
   readonly isExact?: boolean;
   /** The decimal places of a `numeric`. */
   readonly scale?: number;
-  /** The store would order its values differently. */
+  /** Whether the type's sort order differs from the store's, as for enums. */
   readonly hasOwnOrder?: boolean;
   /** The type of the elements of an array. */
   readonly element?: DataType;
@@ -40,14 +40,14 @@ export function decode(type: DataType, value: Value | null): unknown {
   return value !== null && type.decode ? type.decode(value) : value;
 }
 
-/** A value for a document, a filter or an update. */
+/** Converts a value to Extended JSON, for a document, a filter or an update. */
 export function toExtendedJson(type: DataType, value: Value | null): unknown {
   if (value === null || !type.isExact) return value;
   const exact = (digits: unknown): object => ({ $numberDecimal: String(digits) });
   return Array.isArray(value) ? value.map(exact) : exact(value);
 }
 
-/** A text that two scalars share if, and only if, they are equal. */
+/** A string that is the same for two scalars if and only if they are equal. */
 export function equalityKey(type: DataType, value: Value): string {
   return String(isNumeric(type) ? new Big(String(value)) : (type.sortKey?.(value) ?? value));
 }

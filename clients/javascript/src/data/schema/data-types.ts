@@ -11,7 +11,7 @@ import { decode, type DataType, type Value } from './data-type.js';
 const UUID_FORM = /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/;
 const DECIMAL_FORM = /^-?(\d+(\.\d*)?|\.\d+)(e[+-]?\d{1,3})?$/i;
 const TIMESTAMP_FORM = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(?:(:\d\d)(?:\.(\d+))?)?(?:Z|([+-]\d\d):?(\d\d)?)?)?$/i;
-/** A member that makes an object a value of Extended JSON, which the store would convert. */
+/** Matches a member name that would make the store convert the object as Extended JSON. */
 const EXTENDED_JSON = /[{,]"(\$(?:oid|uuid|date|number(?:Int|Long|Double|Decimal)))":/;
 
 export const BOOLEAN: DataType = { rules: { type: 'boolean' }, encode: flag };
@@ -63,7 +63,7 @@ export function textType(options: { length?: number; enum?: string[] }): DataTyp
   return { rules: { type: 'string', maxLength: options.length, enum: options.enum }, encode: text };
 }
 
-/** Its values are ordered as they are listed. */
+/** An enum type, whose values sort in the order in which they are listed. */
 export function enumType(name: string, values: string[]): DataType {
   return {
     rules: { type: 'string', enum: values },
@@ -107,7 +107,7 @@ export function timestampType(mode: 'date' | 'string'): DataType {
     rules: { type: 'datetime' },
     encode: mode === 'date' ? dateAsText : timestampInUtc,
     decode: (value: string) => (mode === 'date' ? toDate(value) : value),
-    // Other languages write offsets and microseconds.
+    // Normalise first, since clients in other languages write UTC offsets and microseconds.
     sortKey: (value: string) => timestampInUtc(value, 'timestamp').replace(/0*Z$/, ''),
   };
 }

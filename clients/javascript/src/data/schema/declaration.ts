@@ -56,7 +56,7 @@ function declarationOf(table: TableDefinition): TableDeclaration {
     fields: Object.fromEntries(table.columns.map((column) => [column.name, rulesOf(column)])),
     checks: table.constraints.filter((constraint) => constraint.role === 'check').map(checkOf),
   };
-  // The primary key gets an index, too: ids alone are ordered only as texts, and only ascending.
+  // The primary key gets an index too, since document ids sort only as strings, and only ascending.
   const indexes = table.indexes.map((index) => indexOf(index, table));
   return { name: table.source.collection, schema: plainJson(schema), indexes };
 }
@@ -88,7 +88,7 @@ function referencedCollection(column: Column, given: unknown): string {
 function indexOf({ role, name, keys, condition }: Index, table: TableDefinition): IndexDeclaration {
   const unique = role !== 'index';
   const columns = keys.map(({ column }) => column);
-  // The store exempts a document only if all of these fields are null; SQL does if any is.
+  // The store exempts a document from uniqueness only if all indexed fields are null; SQL does if any is.
   const nullable = unique && columns.length > 1 ? columns.filter(({ notNull }) => !notNull) : [];
   const isPartial = condition !== undefined || nullable.length > 0;
   const suffix = role === 'primaryKey' ? 'pk' : role;
@@ -114,9 +114,9 @@ function filterOf({ predicate }: Condition, owner: string): object {
   return contentFilter(predicate) ?? refuse(`a condition of ${owner}`, advice);
 }
 
-/** JSON without the Extended JSON of exact numbers, which a schema does not take. */
+/** Serialises to JSON with exact numbers as plain numbers, since a schema does not accept Extended JSON. */
 function plainJson(value: object): string {
-  // A migration file spells exponents its own way, which would count as a change of the schema each time.
+  // Avoid exponents: a migration file formats them differently, which would look like a schema change every time.
   const writtenOut = (_: string, member: unknown): unknown =>
     typeof member === 'number' ? { $numberDecimal: new Big(member).toFixed() } : member;
   return JSON.stringify(value, writtenOut).replaceAll(/\{"\$numberDecimal":"([^"]+)"\}/g, '$1');

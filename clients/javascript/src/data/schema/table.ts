@@ -1,4 +1,5 @@
-// A table: an object with a property for each column. All else is behind a symbol, so that columns can have any name.
+// A table: an object with a property for each column. Everything else is stored under symbols, so that columns can have
+// any name.
 
 import { invalid } from '../../errors.js';
 import { nonEmptyText, object } from '../../input.js';
@@ -60,12 +61,12 @@ interface Source {
 }
 
 export class TableDefinition {
-  /** Its name in queries: that of the collection, or an alias. */
+  /** The table's name in queries: the collection name, or an alias. */
   readonly name: string;
   readonly source: Source;
   readonly columns: readonly Column[];
   readonly byProperty: Readonly<Record<string, Column>>;
-  /** Also those that were declared on a column. */
+  /** All constraints, including those declared on a column. */
   readonly constraints: readonly Constraint[];
   readonly primaryKey: readonly Column[] = [];
 
@@ -95,9 +96,9 @@ export class TableDefinition {
     return unique.map(({ keys }) => keys.map(({ column }) => column));
   }
 
-  /** The members of a row by their columns, without those that are `undefined`. Refuses unknown properties. */
+  /** Maps each column to its value in `row`, skipping `undefined` values. Rejects unknown properties. */
   membersOf(row: unknown, argument: string): Map<Column, unknown> {
-    // Frameworks hand over instances of classes.
+    // Accept class instances too, since frameworks pass them as rows.
     const isInstance = Object.prototype.toString.call(row) === '[object Object]';
     const found = new Map<Column, unknown>();
     for (const [property, value] of Object.entries(isInstance ? (row as object) : object(row, argument))) {
@@ -114,7 +115,7 @@ export class TableDefinition {
   }
 }
 
-/** Declares a table, which is the collection of that name. `SERVICE.TABLE` names one of another service. */
+/** Declares a table, stored in the collection of that name. `SERVICE.TABLE` names another service's table. */
 export function pgTable<Name extends string, B extends Builders>(
   name: Name,
   columns: B,

@@ -52,7 +52,7 @@ export function outline() {
   const onGrid = (point) => point.map((degrees) => Math.round(degrees * STEPS_PER_DEGREE) / STEPS_PER_DEGREE);
   const world = { arcs: atlas.arcs.map((arc) => simplify(arc.map((at, index) => inDegrees(at, index))).map(onGrid)) };
   const geometries = atlas.objects.countries.geometries.filter(({ properties }) => properties.name !== 'Antarctica');
-  // A ring that has more than half of the globe is a lake, or an island that the rounding has turned inside out.
+  // A ring that covers more than half of the globe is a lake, or an island whose winding order the rounding reversed.
   const isLargeEnough = (ring) => {
     const area = geoArea({ type: 'Polygon', coordinates: [ring] });
     return Math.min(area, 4 * Math.PI - area) > SMALLEST_ISLAND;

@@ -17,12 +17,12 @@ export interface Call {
   isWrite: boolean;
   /** A write whose success or effect depends on what is stored. */
   isConditional: boolean;
-  /** A write that tells its caller nothing about what is stored. */
+  /** A blind write: its result reveals nothing about the stored data. */
   isBlind: boolean;
   makesRoom: boolean;
   leavesGarbage: boolean;
   fitsTransaction: boolean;
-  /** A read of an earlier state has one of these. */
+  /** A read of an earlier revision has either a `cursor` or a `revision`. */
   cursor?: Cursor;
   revision?: bigint;
 }

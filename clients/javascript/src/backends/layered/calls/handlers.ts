@@ -18,5 +18,8 @@ export type Handler<I extends DescMessage, O extends DescMessage> = (
   bounds: Bounds,
 ) => Promise<MessageInitShape<O>>;
 
-/** A handler may run several times, so it changes nothing but its tables. The `revision` of a write is added for it. */
+/**
+ * A handler may run several times, so it must have no side effects outside its tables. The backend adds `revision` to
+ * the response of a write.
+ */
 export type Handlers = { [Name in keyof Methods]?: Handler<Methods[Name]['input'], Methods[Name]['output']> };

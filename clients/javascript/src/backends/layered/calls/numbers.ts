@@ -1,6 +1,6 @@
-// Sums of JSON numbers. As on a node, a sum is spelled like its operands, since readers in other languages choose a type by
-// the spelling: 10.10 + 0.2 = 10.30, and an integer stays one as long as the sum is whole. A sum of floats is rounded to a float;
-// any other is exact.
+// Addition of JSON numbers. As on a node, a sum is formatted like its operands, since readers in other languages infer
+// the type from the format: 10.10 + 0.2 = 10.30, and an integer stays an integer as long as the sum is whole. A sum of
+// floats is rounded to a float; any other sum is exact.
 
 import Big from 'big.js';
 
@@ -16,7 +16,7 @@ export interface JsonNumber {
   units: bigint;
   scale: number;
   kind: 'integer' | 'float' | 'decimal';
-  /** How many digits it shows after the point. */
+  /** The number of digits written after the decimal point. */
   places: number;
 }
 
@@ -54,7 +54,7 @@ export function addNumbers(present: JsonNumber | undefined, by: JsonNumber): str
   return rounded.includes('.') ? rounded : `${rounded}.0`;
 }
 
-/** Whether a float has exactly these digits. */
+/** Whether the number survives a round trip through a float unchanged. */
 function isFloat({ units, scale }: Pick<JsonNumber, 'units' | 'scale'>): boolean {
   const text = `${units}e${-scale}`;
   return Number.isFinite(Number(text)) && new Big(text).eq(String(Number(text)));

@@ -12,10 +12,10 @@ const DEFAULT_LIMIT = 100;
 const PAGE_BYTES = 3.5 * 2 ** 20;
 
 export interface Cursor {
-  /** The state and the time that all pages show. */
+  /** The snapshot and the time at which all pages are read. */
   head: Head;
   nowMs: bigint;
-  /** The checksum of what is listed. */
+  /** The checksum of `List.subject`, which ties the cursor to its list. */
   subject: string;
   /** The key with which the next page begins. */
   from: string;
@@ -84,7 +84,7 @@ function formatCursor({ head, nowMs, subject, from }: Cursor): string {
   return base64Encode(new TextEncoder().encode(`${head} ${nowMs} ${subject} ${from}`), 'url');
 }
 
-/** FNV-1a. It only has to notice a mix-up. */
+/** FNV-1a. It only has to detect a cursor that is accidentally used with another list. */
 function checksum(text: string): string {
   let hash = 0x811c9dc5;
   for (const byte of new TextEncoder().encode(text)) hash = Math.imul(hash ^ byte, 0x01000193);

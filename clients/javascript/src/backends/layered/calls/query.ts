@@ -69,7 +69,7 @@ export function compileFilter(given: Filter | undefined, argument = 'filter'): P
   }
 }
 
-/** Validates sort fields, and returns their order. Values without a field come last in both directions. */
+/** Validates sort fields, and returns their order. Values that lack a sort field come last in both directions. */
 export function compileSort(fields: SortField[]): Order {
   const readers = fields.map(({ field }, index) => readerOf(field, `sort[${index}]`));
   return {
@@ -143,7 +143,7 @@ function equal(left: unknown, right: unknown): boolean {
   return names.length === Object.keys(right).length && names.every((name) => equal(left[name], memberOf(right, name)));
 }
 
-/** null, booleans, numbers, strings, lists, objects. Lists are equal to each other, and so are objects. */
+/** Orders by type first: null, booleans, numbers, strings, lists, objects. All lists tie, and so do all objects. */
 function compare(left: unknown, right: unknown): number {
   if (rankOf(left) !== rankOf(right)) return rankOf(left) - rankOf(right);
   if (typeof left === 'string' && typeof right === 'string') return compareTexts(left, right);

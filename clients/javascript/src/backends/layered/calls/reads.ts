@@ -1,4 +1,4 @@
-// The calls that read.
+// Handlers for read requests.
 
 import { invalid, notFound, refused } from '../../../errors.js';
 import type { StorageEntry } from '../../../generated/meshstore/v1/storage_pb.js';

@@ -7,7 +7,7 @@ import { mergeObjects, parseJson } from './texts.js';
 
 /** The revision that a transaction sees on its own writes. */
 export const UNCOMMITTED = 2n ** 64n - 1n;
-/** The most that a batch or a transaction may write. */
+/** The maximum size of the writes in one batch or transaction. */
 export const BATCH_BYTES = 4 << 20;
 
 const LONGEST_TTL_MS = 315_360_000_000n;
@@ -44,13 +44,13 @@ export function checkCount(field: string, items: unknown[], max: number): void {
   if (items.length > max) throw invalid(field, `must have at most ${max} items`);
 }
 
-/** Checks a time to live, and returns when it ends; 0 for never. */
+/** Validates a TTL, and returns the expiry time, or 0 for none. */
 export function expiryOf(ttlMs: bigint, nowMs: bigint): bigint {
   if (ttlMs > LONGEST_TTL_MS) throw invalid('ttl_ms', `must be at most ${LONGEST_TTL_MS} (10 years)`);
   return ttlMs > 0n ? nowMs + ttlMs : 0n;
 }
 
-/** Checks metadata, and merges it into what is there. */
+/** Validates metadata, and merges it into the existing metadata. */
 export function mergeMetadata(metadataJson: string, presentJson = '{}'): string {
   if (!isPlainObject(parseJson('metadata', metadataJson))) throw invalid('metadata', 'must be a JSON object');
   const result = presentJson === '{}' ? metadataJson : mergeObjects(presentJson, metadataJson);
@@ -80,7 +80,7 @@ export function splitEscaped(text: string, separator: string, field: string): st
   return [...parts, part];
 }
 
-/** The test for a pattern in which `*` stands for any characters. It never backtracks, unlike a regular expression. */
+/** Compiles a pattern in which `*` matches any characters. Matching never backtracks, unlike a regular expression. */
 export function compilePattern(pattern: string): { prefix: string; test: (key: string) => boolean } {
   const [first = '', ...middle] = splitEscaped(pattern || '*', '*', 'pattern');
   const last = middle.pop();

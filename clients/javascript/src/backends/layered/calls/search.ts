@@ -8,7 +8,7 @@ import type { List } from './paging.js';
 import { compileFilter, compileSort, rowOf, type Row, type SortKey } from './query.js';
 import { storedBytes, UNCOMMITTED } from './rules.js';
 
-/** The keys that the last sorted query of a snapshot has found, so that its further pages need not sort again. */
+/** Caches the result keys of the last sorted query on each snapshot, so that later pages need not sort again. */
 const lastSorted = new WeakMap<Snapshot, { query: string; keys: string[] }>();
 
 /** Yields the matches in the order of their keys. */

@@ -1,4 +1,5 @@
-// JSON as text. `JSON.parse` would round numbers and forget their spelling, so what is stored never passes through it.
+// Operations on JSON text. `JSON.parse` would round numbers and lose their formatting, so stored text is never rebuilt
+// from its parsed form.
 
 import { invalid } from '../../../errors.js';
 import { compareTexts } from '../records/layout.js';
@@ -23,7 +24,7 @@ export function parseJson(field: string, json: string): unknown {
   return value;
 }
 
-/** The members of two valid objects, ordered by name. Of two with one name the later counts. */
+/** Merges two valid JSON objects, with members ordered by name. If a name occurs twice, the later member wins. */
 export function mergeObjects(earlier: string, later: string): string {
   const members = [...new Map([...membersOf(earlier), ...membersOf(later)])];
   const sorted = members.toSorted(([left], [right]) => compareTexts(left, right));

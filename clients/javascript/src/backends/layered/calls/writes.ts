@@ -1,4 +1,4 @@
-// The calls that write. One that throws changes nothing, because its draft is dropped.
+// Handlers for write requests. A handler that throws changes nothing, because its draft is discarded.
 
 import { create } from '@bufbuild/protobuf';
 
@@ -135,7 +135,7 @@ export const writes: Handlers = {
   },
 };
 
-/** Runs writes to a namespace, and checks its limits afterwards. One that is over them may still shrink. */
+/** Runs writes to a namespace, then checks its limits. A namespace that is over its limits may still shrink. */
 async function writeWithinLimits<R>(table: Table, write: () => Promise<R>): Promise<R> {
   const { maxEntries, maxBytes } = expected(table.info.settings);
   if (maxEntries === 0n && maxBytes === 0n) return write();
@@ -149,7 +149,7 @@ async function writeWithinLimits<R>(table: Table, write: () => Promise<R>): Prom
   return result;
 }
 
-/** Changes one key after the other. `change` checks before it writes, so that with `perKey` a refusal leaves no trace. */
+/** Changes the keys in turn. `change` validates before it writes, so with `perKey` a rejected key is unchanged. */
 async function changeEach<Item extends { key: string }, Result>(
   items: Item[],
   { perKey }: { perKey: boolean },
@@ -170,7 +170,7 @@ async function changeEach<Item extends { key: string }, Result>(
   return results;
 }
 
-/** Writes a value, and returns its version; in a transaction 0, since only the commit decides it. */
+/** Writes a value, and returns its version. Returns 0 in a transaction, where the version is assigned at commit. */
 async function setValue(
   context: CallContext,
   table: Table,
@@ -210,7 +210,10 @@ async function deleteValue(context: CallContext, table: Table, deletion: Conditi
   return present !== undefined;
 }
 
-/** A revision as the caller saw it. A transaction's writes had no revision yet when its conditions were specified. */
+/**
+ * Maps the call's own revision to `UNCOMMITTED`, which is what the caller saw: a transaction's writes had no revision
+ * yet when its conditions were specified.
+ */
 function asSeen(context: CallContext, revision: bigint): bigint {
   return revision === context.revision ? UNCOMMITTED : revision;
 }

@@ -8,9 +8,9 @@ type Values = Map<string, Uint8Array | undefined>;
 
 export class Draft implements View {
   readonly changes: Values = new Map();
-  /** About the size of the changed keys and their values. */
+  /** The approximate size of the changed keys and their values. */
   bytes = 0;
-  /** About the size of the contents that only the undo log needs from now on. */
+  /** The approximate size of the large-value contents that only the undo log still needs. */
   retiredBytes = 0;
   readonly #base: View;
   readonly #cache: Values;
@@ -31,7 +31,7 @@ export class Draft implements View {
     return overridden(await this.#base.firstKeys(range), this.changes);
   }
 
-  /** Reads records with one request, so that they need none later. */
+  /** Reads records in one request and caches them. */
   async prefetch(keys: string[]): Promise<void> {
     for (const [key, value] of await this.originals(keys)) this.#cache.set(key, value);
   }
@@ -54,18 +54,18 @@ export class Draft implements View {
     this.changes.set(key, value);
   }
 
-  /** Marks the content of a large value as garbage once `revision`, the last that has it, cannot be read. */
+  /** Marks the content of a large value as garbage once `revision`, the last to contain it, is no longer readable. */
   retire(contentKey: string, revision: bigint, bytes: bigint): void {
     this.set(keyOf(RETIRED, revision, contentKey), MARK);
     this.retiredBytes += Number(bytes);
   }
 
-  /** Notes that the base has no records with this prefix of a namespace, so that it need not be asked. */
+  /** Records that the base has no records under this namespace prefix, so that reads can skip the base. */
   markUnused(prefix: string): void {
     this.#unusedPrefixes.add(prefix);
   }
 
-  /** Takes over the changes of a draft on top of this one. */
+  /** Merges in the changes of a draft that is layered on this one. */
   absorb(upper: Draft): void {
     for (const [key, value] of upper.changes) this.set(key, value);
     for (const prefix of upper.#unusedPrefixes) this.markUnused(prefix);

@@ -41,12 +41,12 @@ export function keyOf(prefix: string, ...parts: (bigint | string)[]): string {
   return prefix + texts.join('/');
 }
 
-/** The number at a position of the parts that `keyOf` was given. */
+/** Parses the number at `position` among the parts of a key built by `keyOf`. */
 export function numberIn(key: string, prefix: string, position: number): bigint {
   return BigInt(`0x${textIn(key, prefix, position).slice(0, DIGITS)}`);
 }
 
-/** The text at a position of the parts that `keyOf` was given. Only numbers may precede it. */
+/** Returns the rest of a key built by `keyOf`, from the part at `position`. Only numbers may precede that part. */
 export function textIn(key: string, prefix: string, position: number): string {
   return key.slice(prefix.length + position * (DIGITS + 1));
 }
@@ -55,7 +55,7 @@ export function newDataPrefix(): string {
   return `${DATA}${randomId()}/`;
 }
 
-/** The PREFIX of a key, or an empty text if it has none. */
+/** The PREFIX of a key, or an empty string if it has none. */
 export function dataPrefixOf(key: string): string {
   return key.startsWith(DATA) ? key.slice(0, key.indexOf('/', DATA.length) + 1) : '';
 }
@@ -68,11 +68,11 @@ export function below(prefix: string, number: bigint): Range {
 export function withPrefix(prefix: string): Range {
   const points = Array.from(prefix.replace(/\u{10ffff}+$/u, ''));
   const last = points.pop()?.codePointAt(0) ?? 0;
-  // Surrogates are not characters.
+  // Skip the surrogate range, which holds no characters.
   return { from: prefix, to: points.join('') + String.fromCodePoint(last === 0xd7ff ? 0xe000 : last + 1) };
 }
 
-/** The least key that is greater. */
+/** The smallest key that is greater than `key`. */
 export function successor(key: string): string {
   return `${key}\0`;
 }

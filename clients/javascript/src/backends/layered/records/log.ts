@@ -1,8 +1,9 @@
-// The undo log. Each commit stores which records it changes and what they held, so that others can keep reading the revision
-// before it, and so that a process which has lost the response can learn whether its commit was applied.
+// The undo log. Each commit records which records it changes and their previous values, so that readers can keep
+// reading the previous revision, and so that a process that lost the response can learn whether its commit was applied.
 //
-// The log is kept for a minute. In a database with a memory limit it also has a maximum size. For that, each entry has an offset,
-// like a position in a file. All processes count on from the same record, so the maximum holds however many of them write.
+// The log is kept for a minute. In a database with a memory limit it also has a maximum size. To enforce that, each
+// entry has an offset, like a position in a file. All processes advance one shared offset record, so the maximum holds
+// however many of them write.
 
 import { create, fromBinary, toBinary } from '@bufbuild/protobuf';
 
@@ -15,9 +16,9 @@ import { scanDatabase } from './view.js';
 /** How long an entry is kept without a hold. */
 export const RETENTION_MS = 60_000n;
 
-/** About the memory that a record takes in Redis, besides its value and two copies of its key. */
+/** The approximate memory overhead of a record in Redis, beyond its value and two copies of its key. */
 const RECORD_OVERHEAD_BYTES = 160;
-/** A log with a maximum size is trimmed whenever it has grown by this fraction of it. */
+/** A size-limited log is trimmed each time it grows by `maxLogBytes / TRIMS_PER_LOG`. */
 const TRIMS_PER_LOG = 8n;
 
 interface CommitOptions {
@@ -29,11 +30,11 @@ interface CommitOptions {
 }
 
 export interface LoggedCommit extends Commit {
-  /** If the commit is made, the log must be trimmed to this offset. */
+  /** If the commit is applied, the log must be trimmed to this offset. */
   trimOffset?: bigint;
 }
 
-/** The commit of a draft, with its entry in the log. */
+/** Builds the commit for a draft, including its undo log entry. */
 export async function commitOf(draft: Draft, options: CommitOptions): Promise<LoggedCommit> {
   const { parent, revision, nowMs, makesRoom, maxLogBytes } = options;
   const entry = create(CommitRecordSchema, { parent, head: newHead(revision), timeMs: nowMs });
@@ -63,7 +64,10 @@ export async function commitOf(draft: Draft, options: CommitOptions): Promise<Lo
   return { ...commit, trimOffset: trimOffsetAfter(start, end, maxLogBytes) };
 }
 
-/** Of the commits of all processes, the one whose entry crosses a multiple of the step trims. It leaves space for the next step. */
+/**
+ * Returns the offset to trim to if this entry crosses a multiple of the trim step, so that only one commit across all
+ * processes trims per step. The trim frees enough space for the next step.
+ */
 function trimOffsetAfter(start: bigint, end: bigint, maxLogBytes: bigint): bigint | undefined {
   const step = maxLogBytes / TRIMS_PER_LOG + 1n;
   return start / step === end / step ? undefined : end + step - maxLogBytes;
@@ -73,12 +77,12 @@ function recordBytes(key: string, value: Uint8Array): number {
   return 2 * key.length + value.length + RECORD_OVERHEAD_BYTES;
 }
 
-/** Where the former value of `entry.replacedKeys[position]` is. */
+/** The key that stores the previous value of `entry.replacedKeys[position]`. */
 export function pastKey(entry: CommitRecord, position: number): string {
   return keyOf(PAST, revisionOf(entry.parent), String(position));
 }
 
-/** The commits that lead from one revision to another, as far as they are still kept. */
+/** Yields the commits between two revisions that are still in the log. */
 export async function* commitsBetween(
   database: Database,
   from: bigint,

@@ -8,10 +8,10 @@ import { dataPrefixOf, GARBAGE, HOLDS, keyOf, MARK } from './layout.js';
 import { commitAfter, commitsBetween, pastKey, RETENTION_MS } from './log.js';
 import { chunks, overridden, readSlice, type Slice, type View } from './view.js';
 
-/** How many snapshots a process keeps for further pages. Others are built again from the log. */
+/** How many snapshots a process caches for pagination. Evicted ones are rebuilt from the log. */
 const KEPT_SNAPSHOTS = 16;
 
-/** What a call works on. */
+/** The snapshot, draft and time that a call operates on. */
 export interface Workspace {
   snapshot: Snapshot;
   draft: Draft;
@@ -23,11 +23,11 @@ export class Snapshot implements View {
   readonly head: Head;
   readonly revision: bigint;
   readonly #database: Database;
-  /** For each record that has changed since: the key of its former value, or `undefined` if it had none. */
+  /** For each record changed since the snapshot: the key of its previous value, or `undefined` if it had none. */
   readonly #pastKeys = new Map<string, string | undefined>();
-  /** The prefixes of the namespaces that were cleared since. The log does not keep their records. */
+  /** The prefixes of the namespaces cleared since the snapshot. The log does not keep their records. */
   readonly #cleared = new Set<string>();
-  /** The heads whose commits are accounted for, and the last of them. */
+  /** The heads whose undo log entries this snapshot has processed. `#newest` is the last of them. */
   readonly #followed: Set<Head>;
   #newest: Head;
   #following: Promise<unknown> = Promise.resolve();
@@ -59,7 +59,7 @@ export class Snapshot implements View {
     return overridden(slice, this.#pastKeys);
   }
 
-  /** Asks all processes to keep the log from this revision on. */
+  /** Writes a hold, which makes all processes keep the log from this revision on until `untilMs`. */
   async hold(untilMs: bigint): Promise<void> {
     await this.#database.write(new Map([[keyOf(HOLDS, this.revision, untilMs), MARK]]));
     this.#keptUntilMs = untilMs;
@@ -112,7 +112,7 @@ export class Snapshot implements View {
 
 export class Snapshots {
   readonly #database: Database;
-  /** The least recently used first. */
+  /** An LRU cache, least recently used first. */
   readonly #kept = new Map<Head, Snapshot>();
   #latest: Snapshot | undefined;
 
@@ -120,11 +120,11 @@ export class Snapshots {
     this.#database = database;
   }
 
-  /** The newest state. `keys` are read with the same request. */
+  /** Returns a workspace at the newest head. `keys` are prefetched in the same request. */
   async newest(keys: string[] = []): Promise<Workspace> {
     const { head, values, isExact, nowMs } = await this.#database.get(keys);
-    // Calls that begin at the same head share what they learn from the log. An outdated head may be the newest again, if
-    // the database has lost data.
+    // Calls that begin at the same head share a snapshot, so the log is read once. An outdated head can become the
+    // newest again if the database has lost data.
     const snapshot =
       this.#latest?.head === head && !this.#latest.isOutdated ? this.#latest : new Snapshot(this.#database, head);
     this.#latest = snapshot;
@@ -139,7 +139,7 @@ export class Snapshots {
     return this.at(found, nowMs);
   }
 
-  /** A state that this process or another has read before. */
+  /** Returns a workspace at a head that this or another process has read before. */
   at(head: Head, nowMs: bigint): Workspace {
     const snapshot = this.#kept.get(head) ?? new Snapshot(this.#database, head);
     this.keep(snapshot);

@@ -1,5 +1,5 @@
-// Removes the old end of the undo log, by age or by size. A trim may be repeated, interrupted, or made by two processes at once.
-// It is always safe: a snapshot that misses a part of the log throws `ViewTooOld`.
+// Removes the oldest undo log entries, by age or by size. A trim may be repeated, interrupted, or run by two processes
+// at once. It is always safe: a snapshot that needs a removed entry throws `ViewTooOld`.
 
 import type { Database, Range } from '../database.js';
 import { below, HOLDS, LOG, numberIn, PAST, RETIRED, textIn, withPrefix } from './layout.js';
@@ -21,8 +21,8 @@ export function trimToOffset(database: Database, offset: bigint): Promise<void> 
 }
 
 /**
- * Removes entries up to the first that is not obsolete. One for which that is `undefined` is removed only together with a later
- * one.
+ * Removes entries up to the first that is not obsolete. An entry for which `isObsolete` returns `undefined` is removed
+ * only together with a later one.
  */
 async function trim(database: Database, range: Range, isObsolete: (key: string) => boolean | undefined): Promise<void> {
   for await (const keys of scanDatabase(database, range)) {
@@ -33,7 +33,10 @@ async function trim(database: Database, range: Range, isObsolete: (key: string) 
   }
 }
 
-/** Removes what only snapshots up to this revision need. The entries go last, so that the next trim finishes an interrupted one. */
+/**
+ * Removes the data that only snapshots up to this revision need. The log entries are removed last, so that the next
+ * trim can finish an interrupted one.
+ */
 async function removeThrough(database: Database, revision: bigint): Promise<void> {
   await removeRange(database, below(PAST, revision + 1n));
   for await (const keys of scanDatabase(database, below(RETIRED, revision + 1n))) {
@@ -44,7 +47,7 @@ async function removeThrough(database: Database, revision: bigint): Promise<void
   await removeRange(database, below(LOG, revision + 1n));
 }
 
-/** The oldest revision that somebody still reads. Removes the holds that have ended on the way. */
+/** Returns the oldest revision that is still held. Removes any expired holds that it passes. */
 async function oldestHold(database: Database, nowMs: bigint): Promise<bigint | undefined> {
   const hasEnded = (key: string): boolean => numberIn(key, HOLDS, 1) <= nowMs;
   for await (const keys of scanDatabase(database, withPrefix(HOLDS))) {

@@ -1,5 +1,6 @@
-// Fairness between processes. Of those that race to commit, the nearest and quickest would always win. So a loser asks for the
-// next turn, and the one that has waited longest gets it. This is only a hint: the compare-and-swap alone serialises commits.
+// Commit fairness between processes. In a plain race, the process with the lowest latency would always win. So a loser
+// claims the next turn, and the process that has waited longest gets it. This is only a hint: the compare-and-swap
+// alone serialises commits.
 
 import { create, fromBinary, toBinary } from '@bufbuild/protobuf';
 
@@ -8,10 +9,10 @@ import { randomId, type Commit, type Database } from '../database.js';
 import { TURN } from './layout.js';
 import type { Workspace } from './snapshot.js';
 
-/** How long the others wait, in case the process has died. It doubles whenever the process needs longer. */
+/** How long a turn lasts, in case its holder has crashed. It doubles whenever the holder needs longer. */
 const FIRST_TURN_MS = 500n;
 
-/** The claim of one commit, through all its attempts. */
+/** One commit's claim to the turn, across all its attempts. */
 export class Turn {
   readonly #database: Database;
   readonly #writer = randomId();
@@ -39,7 +40,7 @@ export class Turn {
     return true;
   }
 
-  /** The same commit, which also ends the turn. */
+  /** Returns the commit, extended to release the turn if it is held. */
   endingWith(commit: Commit): Commit {
     return this.#isHeld ? { ...commit, changes: new Map(commit.changes).set(TURN, undefined) } : commit;
   }

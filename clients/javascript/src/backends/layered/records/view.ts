@@ -9,11 +9,11 @@ export const STEP = 500;
 export interface View {
   /** The values of records, in the order of the keys. */
   get(keys: string[]): Promise<(Uint8Array | undefined)[]>;
-  /** The keys at the beginning of a range. */
+  /** Returns the first batch of keys in a range. */
   firstKeys(range: Range): Promise<Slice>;
 }
 
-/** All keys of a range. */
+/** A range together with all its keys. */
 export interface Slice extends Range {
   keys: string[];
 }
@@ -27,7 +27,7 @@ export async function* scan(view: Pick<View, 'firstKeys'>, range: Range): AsyncG
   }
 }
 
-/** Like `scan`, on whatever the database has at each moment. */
+/** Like `scan`, but reads the live database without snapshot isolation. */
 export function scanDatabase(database: Database, range: Range): AsyncGenerator<string[], void> {
   return scan({ firstKeys: (rest) => readSlice(database, rest) }, range);
 }

@@ -1,8 +1,8 @@
 //! Cost of applying log entries to an in-memory map, in batches of 64 proposals, as the leader packs them under load.
 //!
-//! `put/new` writes new keys, `put/overwrite` existing ones of 100,000, and `message` stores messages with four index entries
-//! each. Throughput is in proposals. `queue` is the whole life of 64 messages: each is sent in a proposal of its own, then one
-//! proposal claims them all, and one acknowledges them. Its throughput is in messages.
+//! `put/new` writes new keys, `put/overwrite` existing ones of 100,000, and `message` stores messages with four index
+//! entries each. Throughput is in proposals. `queue` covers the whole lifecycle of 64 messages: each is sent in a
+//! proposal of its own, then one proposal claims them all, and one acknowledges them. Its throughput is in messages.
 #![allow(clippy::unwrap_used, missing_docs, reason = "a benchmark")]
 
 use std::{
@@ -96,7 +96,7 @@ fn message(number: u64) -> Operation {
     Operation::Put { key, put: Put { entries, ..Put::value(VALUE) } }
 }
 
-/// An entry of a message for the mailbox `workers`.
+/// An index entry of a message in the mailbox `workers`.
 fn mailbox_entry(index: u32, rest: &[u8], payload: &'static [u8]) -> Entry {
     let mut entry_key = Vec::new();
     key::escape(&mut entry_key, b"workers");
@@ -114,7 +114,7 @@ fn life_of_messages(revision: u64) -> [Batch; 3] {
     let mut ack_guards = Vec::new();
     let mut acks = Vec::new();
     for sent_at in revision + 1..=revision + BATCH {
-        // Scattered, as random ids are.
+        // Scatters the ids across the key space, like random ids.
         let id = format!("{:032x}", u128::from(sent_at).wrapping_mul(u128::MAX / 1_618 * 1_000));
         let key = ScopeId::new(keyspace::MESSAGES, 0).key(id.as_bytes());
         let unlisted = mailbox_entry(INDEX_MESSAGE_UNLISTED, &sent_at.to_be_bytes(), b"producer\0\x01");
@@ -184,7 +184,7 @@ fn apply(criterion: &mut Criterion) {
 
     let mut state = State::default();
     let mut pairs = Pairs::default();
-    // Each send makes a revision, and so do the claim and the acknowledgement.
+    // Each send creates a revision, and so do the claim and the acknowledgement.
     let mut revisions = (0..).map(|life| life * (BATCH + 2));
     group.bench_function("queue", |bencher| {
         bencher.iter_batched(

@@ -43,7 +43,7 @@ fn calls(criterion: &mut Criterion, runtime: &Runtime, name: &str, storage: &dyn
     group.bench_function("list of 100", |bencher| {
         time_calls(bencher, runtime, &keys, async |_| storage.list(NAMESPACE.into()).await.unwrap());
     });
-    // Last, so that the reads do not depend on how many versions it has written.
+    // Runs last, so that the reads do not depend on how many versions it has written.
     group.bench_function("set", |bencher| {
         let set = async |key: &str| storage.set(key, value.clone(), NAMESPACE.into()).await.unwrap();
         time_calls(bencher, runtime, &keys, set);

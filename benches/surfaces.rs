@@ -1,13 +1,13 @@
-//! Throughput and latency as clients see them: three nodes with files on this disk, and clients over real sockets. Measures
-//! lists, queries over 100,000 values with and without an index, 1,000 watchers of one namespace, 10,000 leases that are kept
-//! alive, documents with and without an audit trail and constraints, transactions beside inserts, and searches among
-//! 10,000 data contracts.
+//! Throughput and latency as clients see them: three nodes with files on this disk, and clients over real sockets.
+//! Measures lists, queries over 100,000 values with and without an index, 1,000 watchers of one namespace, 10,000
+//! leases that are kept alive, documents with and without an audit trail and constraints, transactions concurrent with
+//! inserts, and searches among 10,000 data contracts.
 //!
-//! Nodes and clients share one process and its cores, so the ratios tell more than the rates: each row is compared with the same
-//! calls without the watchers, the leases, the index and so on, from the same run.
+//! Nodes and clients share one process and its cores, so the ratios are more meaningful than the rates: each row is
+//! compared with the same calls without the watchers, the leases, the index and so on, from the same run.
 //!
-//! `cargo bench --bench surfaces` measures all; `-- queries`, `-- watch`, `-- leases`, `-- audit`, `-- constraints`,
-//! `-- transactions`, `-- registry` and `-- documents` a part.
+//! `cargo bench --bench surfaces` runs everything; `-- queries`, `-- watch`, `-- leases`, `-- audit`, `-- constraints`,
+//! `-- transactions`, `-- registry` and `-- documents` each select a part.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -37,7 +37,7 @@ use meshstore_test_support::nodes::Nodes;
 use serde_json::{Value as Json, json};
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 
-/// As in the command.
+/// The same allocator as the `meshstore` binary.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -60,7 +60,7 @@ struct Measured {
 }
 
 impl Measured {
-    /// Of calls that were made one after another.
+    /// Builds a measurement from the latencies of sequential calls.
     fn of(mut sorted: Vec<Duration>) -> Self {
         sorted.sort_unstable();
         Self { seconds: sorted.iter().sum::<Duration>().as_secs_f64(), sorted }
@@ -439,7 +439,7 @@ async fn registry(client: &Client) {
         let ratio = searched.rate() / *rare.get_or_insert(searched.rate());
         searched.row(what, &format!("{ratio:.3} of the first"));
     }
-    // The node keeps the matches of a frequent word until the index changes.
+    // The node caches the matches of a frequent word until the index changes.
     let mut sorted = Vec::new();
     for n in CONTRACTS..CONTRACTS + 50 {
         registry.contracts().push(&contract(n), Push::default()).await.unwrap();

@@ -1,4 +1,5 @@
-//! The tests that need no `meshstore` binary. They share one program, since each program compiles and links much of the product.
+//! The tests that need no `meshstore` binary. They share one test executable, since each executable compiles and links
+//! much of the product.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,5 @@
-//! Tests the runner of `scripts/test` with small parts of its own: a run may be green only if everything in it has run and passed.
+//! Tests the runner of `scripts/test` with small dummy parts: a run may be green only if everything in it has run and
+//! passed.
 
 use std::process::Command;
 
@@ -107,7 +108,7 @@ fn a_change_selects_the_parts_that_it_can_break() {
     assert_eq!(affected_by("README.md"), "");
 }
 
-/// A part would never be selected by a path that was renamed.
+/// A renamed input path would never select its part.
 #[test]
 fn every_input_of_a_part_exists() {
     assert_eq!(with_second_tier(r#"for path in ${inputs[*]}; do [ -e "${path#:!}" ] || echo "$path"; done"#), "");

@@ -16,8 +16,8 @@ use std::{
 const ALLOWED_USES: &[(&str, &[&str])] = &[
     ("sled", &["src/store/index/sled"]),
     ("bincode", &["src/store/codec.rs"]),
-    // The command line reads the files of its user, and writes those for TLS. The configuration reads its own file. sled opens its
-    // files itself. `dev`, its reports and its fixture are no part of a node.
+    // The CLI reads the user's files, and writes TLS files. The configuration reads its own file. sled opens its files
+    // itself. `dev`, its reports and its fixture are not part of a node.
     (
         "std::fs",
         &[
@@ -329,7 +329,7 @@ fn restricted_paths_are_used_only_where_allowed() {
     assert_none_broken(&broken);
 }
 
-/// Compiling for macOS would find neither a path that only Linux has, nor a step that is left out there.
+/// Compiling for macOS would catch neither a Linux-only file path nor a step that is omitted on macOS.
 #[test]
 fn os_specific_code_is_confined_to_one_module() {
     let mut broken = Vec::new();
@@ -372,7 +372,7 @@ fn every_file_has_a_module_doc_and_no_unfinished_marker() {
     assert_none_broken(&broken);
 }
 
-/// A rule about a folder that was renamed would hold for ever.
+/// A rule about a renamed folder would pass vacuously.
 #[test]
 fn every_path_in_a_rule_exists() {
     let sources = sources();
@@ -392,7 +392,7 @@ fn module_of<'a>(source: &'a Source, folder: &str) -> Option<Vec<&'a str>> {
     Some(file.split('/').filter(|name| *name != "mod").collect())
 }
 
-/// The imports in a crate that go to an earlier one of `modules`.
+/// The imports in a crate that refer to an earlier module in `modules`.
 fn upward_imports(folder: &str, modules: &[&str]) -> Vec<String> {
     let mut broken = Vec::new();
     for source in sources().iter().filter(|source| !is_test(&source.path)) {
@@ -484,7 +484,7 @@ fn the_source_scanner_parses_code_correctly() {
     assert_eq!(without_tests("a\n#[cfg(test)]\nmod tests {\nb"), "a\n");
 }
 
-/// The console would hide an unknown change under "only changes", and name a wrong rule for its refusal.
+/// The console would hide an unknown write operation under "only changes", and name the wrong rule when it is refused.
 #[test]
 fn the_console_knows_every_audited_operation() {
     let path = "console/src/pages/audit/operations.ts";

@@ -540,7 +540,7 @@ impl Case {
         let named = self.items.values().find(|item| item.kind() == kind && item.name() == Some(&name));
         let found = read::by_name(&view, kind, &name).ok().map(|found| found.value);
         match (kind, found) {
-            // Several nodes may have a name, and none of them need have it as its address.
+            // Several nodes may share a name, and it need not be the address of any of them.
             (ItemKind::Node, None) => {}
             (ItemKind::Node, Some(node)) => {
                 assert!(name.ends_with(node.name().expect("a name")) && self.items.get(node.id()) == Some(&node));
@@ -680,7 +680,7 @@ fn raw(input: &mut Input<'_>) {
     }
 }
 
-/// The nodes that are written although no edit names them: those whose address contains the name of a renamed mesh.
+/// The nodes that are rewritten although no edit names them, because their address contains the name of a renamed mesh.
 fn readdressed(view: &View, items: &Items, edits: &[Edit]) -> Vec<Edit> {
     let edit_of = |id: &str| edits.iter().find(|edit| edit.item().is_some_and(|item| item.id() == id));
     let is_renamed = |edit: &Edit| edit.before.as_ref().map(Item::name) != edit.after.as_ref().map(Item::name);

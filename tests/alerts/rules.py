@@ -7,13 +7,13 @@ ROOT = Path(__file__).resolve().parents[2]
 TEXT = (ROOT / "packaging/prometheus/alerts.yml").read_text()
 # The text of each alert, by its name without the prefix.
 ALERTS = dict(re.findall(r"- alert: Meshstore(\w+)\n(.*?)(?=\n\n|\Z)", TEXT, re.DOTALL))
-# The settings of the test's clusters that the rules have to know.
+# The settings of the test clusters that the rules depend on.
 BACKUP_EVERY_S = 5
 KEEP_ENTRIES = 200
 
 
 def shortened() -> str:
-    """The rules with times that are 60 times shorter, but `for` at least 1 s and ranges at least 30 s."""
+    """The rules with all durations 60 times shorter, but `for` at least 1 s and ranges at least 30 s."""
 
     def shorten(least: int, found: re.Match[str]) -> str:
         seconds = int(found[1]) * {"s": 1, "m": 60, "h": 3600, "d": 86400}[found[2]]

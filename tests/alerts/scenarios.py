@@ -1,4 +1,4 @@
-"""Causes each alert, and ends it again. Run by `check`: scenarios.py BINARY EMPTY-DIRECTORY [SCENARIO...]
+"""Triggers each alert, and then resolves it. Run by `check`: scenarios.py BINARY EMPTY-DIRECTORY [SCENARIO...]
 
 Each scenario has its own cluster. All run at once under one Prometheus and one job, so a rule that mixes up clusters fails.
 """
@@ -92,7 +92,7 @@ def only_the_leader_is_not_scraped(cluster: Cluster) -> None:
     cluster.configure(3)
     cluster.start()
     cluster.silent()
-    # No node has the last address.
+    # The last target is an address where no node listens.
     cluster.expect("NodeDown", meanwhile=lambda: cluster.discover(*set(cluster.ids) - {cluster.leader()}, 99))
 
 
@@ -136,7 +136,7 @@ def leaders_change(cluster: Cluster) -> None:
 
 
 def replicas_differ(cluster: Cluster) -> None:
-    """Node 1 gets the storage of another history, in which the same log entry wrote another value."""
+    """Gives node 1 the storage of a forked history, in which the same log entry wrote a different value."""
     cluster.configure(1)
     cluster.start()
     cluster.stop(1)
@@ -155,7 +155,7 @@ def replicas_differ(cluster: Cluster) -> None:
     cluster.configure(2)
     cluster.launch(2, "--join", cluster.address(1, 7501))
     cluster.start()
-    # Two voters can lose none. Nor can one outvote the other, so the alarm stays.
+    # Two voters tolerate no failure. Neither can outvote the other, so the alarm persists.
     cluster.expect("QuorumAtRisk")
     cluster.stop(1, 2)
     shutil.rmtree(data / "storage")
@@ -180,7 +180,8 @@ def backups_made(cluster: Cluster) -> int:
 
 
 def spoil_the_first_backup(cluster: Cluster, spoil: Callable[[Path], object], alert: str) -> None:
-    # The next backup, whose trial would end the alert, is not due during the test. So this one gets too old for the rules.
+    # The next backup, whose test restore would resolve the alert, is not due during the test. So the first backup
+    # becomes too old for the rules.
     cluster.configure(1, schedule(3600, 0))
     cluster.start()
     until("a backup in the cluster's records", lambda: backups_made(cluster))
@@ -281,11 +282,11 @@ def start_with_mesh(cluster: Cluster, size: int) -> None:
 
 
 def join(cluster: Cluster, node: str, ttl_s: int = 3600) -> str:
-    """Makes a node present with its links up, and returns the lease, which nobody renews."""
+    """Makes a node present with its links up, and returns the lease, which is not renewed."""
     request = {"mesh": "chain", "node": node, "ttlMs": ttl_s * 1000}
     lease = until("the join", lambda: cluster.call("Presence/Join", request))["lease"]
     links = [{"peer": peer, "up": True} for peer in ("ac" if node == "b" else "b")]
-    # This fails if a short presence has already ended.
+    # This fails if a short-lived presence has already expired.
     cluster.call("Presence/ReportLinks", {"node": node, "links": links})
     return str(lease)
 
@@ -339,12 +340,12 @@ def mail_is_not_handled(cluster: Cluster) -> None:
 
 
 def overflow(cluster: Cluster, counter: str, *send: str) -> None:
-    """Sends two messages to the mailbox billing, which has room for one."""
+    """Sends two messages to the mailbox billing, whose capacity is one."""
     cluster.silent()
     for _ in range(2):
         assert cluster.run("mailbox", *send, "--from=shop", "order")
     until("the loss", lambda: cluster.reports(1, f"mailbox_{counter}_total 1"))
-    # The other message would get old.
+    # Otherwise the remaining message would trigger the alert for old mail.
     assert cluster.run("mailbox", "purge", "billing")
     cluster.expect("MailDropped")
     cluster.silent()
@@ -408,10 +409,10 @@ def play(scenario: Callable[[Cluster], None], cluster: Cluster) -> bool:
 
 def main(binary: Path, home: Path, names: list[str]) -> None:
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    # In memory, since a busy disk would be a slow one.
+    # Uses tmpfs, since a busy disk would be reported as slow.
     subprocess.run(["mount", "-t", "tmpfs", "alerts", home], check=True)
     start_prometheus(home)
-    # So far there is only the target of another job. It is down, which must not concern these rules.
+    # So far the only target belongs to another job. It is down, which must not affect these rules.
     not_scraped = 'ALERTS{alertname="MeshstoreNotScraped", alertstate="firing"}'
     until("the alert that nothing is scraped", lambda: query(f'{not_scraped} and on () up{{job="other"}} == 0'))
 

@@ -18,7 +18,7 @@ import rules
 
 T = TypeVar("T")
 
-# Seconds after which a wait is given up. Only a failure takes so long.
+# Timeout of every wait, in seconds. Only a failing test reaches it.
 PATIENCE = 240
 PROMETHEUS = "127.0.0.1:9090"
 SCRAPING = """
@@ -28,7 +28,7 @@ scrape_configs:
   - {job_name: meshstore, file_sd_configs: [{files: [targets/*.json], refresh_interval: 1s}]}
   - {job_name: other, static_configs: [{targets: ["127.0.0.1:1"]}]}
 """
-# Elections are slower than by default, so that a loaded machine does not cause one.
+# Election timeouts are longer than the default, so that a loaded machine does not cause an election.
 CONFIGURATION = f"""
 [cluster]
 name = "test"
@@ -46,7 +46,7 @@ keep_entries = {rules.KEEP_ENTRIES}
 
 
 def until(what: str, ask: Callable[[], T | None]) -> T:
-    """Asks until the answer is truthy, and returns it."""
+    """Polls until the result is truthy, and returns it."""
     deadline = time.monotonic() + PATIENCE
     while not (answer := ask()):
         if time.monotonic() > deadline:
@@ -56,7 +56,7 @@ def until(what: str, ask: Callable[[], T | None]) -> T:
 
 
 def fetch(address: str, path: str, body: Any = None) -> bytes | None:
-    """The answer to a GET, or to a POST of `body` as JSON; None if it failed."""
+    """The response to a GET, or to a POST of `body` as JSON; None if it failed."""
     connection = http.client.HTTPConnection(address, timeout=10)
     try:
         if body is None:
@@ -86,7 +86,7 @@ def api(path: str) -> Any:
 
 
 def query(expression: str) -> list[dict[str, str]]:
-    """The labels of the series that an expression has now."""
+    """The labels of the series that an expression currently returns."""
     return [series["metric"] for series in api(f"query?query={urllib.parse.quote(expression)}")["result"]]
 
 
@@ -101,7 +101,7 @@ class Cluster:
         self.running: dict[int, subprocess.Popen[bytes]] = {}
         # The environment variables of the nodes that are launched next.
         self.environment: dict[str, str] = {}
-        # The alerts that were seen to fire when they should.
+        # The alerts that fired when expected.
         self.caused: set[str] = set()
         home.mkdir()
 
@@ -133,7 +133,7 @@ class Cluster:
             self.running[node] = subprocess.Popen(command, cwd=self.home, env=self.environment, stderr=log, stdout=log)
 
     def start(self) -> None:
-        """Starts all nodes that do not run, and waits until they are ready."""
+        """Starts all nodes that are not running, and waits until they are ready."""
         for node in set(self.ids) - set(self.running):
             self.launch(node)
         until("ready nodes", lambda: all(fetch(self.address(node, 7601), "/readyz") for node in self.ids))
@@ -144,7 +144,7 @@ class Cluster:
             self.running.pop(node).wait()
 
     def run(self, *arguments: str) -> str | None:
-        """What the command prints, which is never empty; None if it fails."""
+        """The command's output, which is never empty; None if it fails."""
         endpoints = {"MESHSTORE_ENDPOINTS": ",".join(self.address(node, 7401) for node in self.running or self.ids)}
         with (self.home / "commands.log").open("a") as log:
             try:
@@ -203,7 +203,7 @@ class Cluster:
         self.caused.update(names)
 
     def silent(self, seconds: int = 2, meanwhile: Callable[[], object] = lambda: None) -> None:
-        """Waits until the rules have seen a leader and all members for so long, and no alert was even pending."""
+        """Waits until the rules have seen a leader and all members for `seconds`, with no alert even pending."""
         own = f'{{cluster="{self.home.name}"}}'
         seen = f"min_over_time(meshstore:members{own}[{seconds}s]) == {len(self.ids)}"
         quiet = f"{seen} and meshstore:members offset {seconds}s unless on () count_over_time(ALERTS{own}[{seconds}s])"

@@ -68,7 +68,7 @@ fn plan(seed: u64, nemeses: &[Nemesis], chosen: bool) -> Plan {
         seed,
         seconds: number("CHAOS_SECONDS").unwrap_or(60),
         nodes,
-        // With its own random numbers, so that naming the workloads and faults of a run again gives the same scenario.
+        // Uses a separate RNG, so that replaying a run with explicit workloads and faults gives the same scenario.
         liveness: has_liveness.then(|| Scenario::choose(&mut StdRng::seed_from_u64(!seed), nodes)),
         workloads: kinds,
         nemeses: mix,
@@ -78,7 +78,7 @@ fn plan(seed: u64, nemeses: &[Nemesis], chosen: bool) -> Plan {
     }
 }
 
-/// Makes the runs one after the other, and lists the failures with their seeds at the end.
+/// Executes the runs sequentially, and lists the failures with their seeds at the end.
 pub async fn run() {
     super::tools::sweep();
     let requested = names("CHAOS_NEMESIS");

@@ -1,4 +1,4 @@
-//! A cluster of real processes. On request, each node has a network namespace and a volume of its own.
+//! A cluster of real processes. Optionally, each node has a network namespace and a volume of its own.
 
 use std::{
     fs,
@@ -24,7 +24,7 @@ pub const LIMIT: Duration = Duration::from_secs(60);
 /// Prefix of the clusters' directories; the process id follows.
 pub const DIRECTORY: &str = "meshstore-chaos-";
 
-/// Repeats `poll` until it returns something, or the time is over.
+/// Repeats `poll` until it returns a value, or `limit` elapses.
 pub async fn within<T>(limit: Duration, mut poll: impl AsyncFnMut() -> Option<T>) -> Option<T> {
     let end = Instant::now() + limit;
     loop {
@@ -47,12 +47,12 @@ pub struct Settings {
     /// Gives each node a volume.
     pub volumes: Option<FileSystem>,
     pub volume_mib: u64,
-    /// Starts the nodes as `meshstore dev` does, with faults inside them.
+    /// Starts the nodes as `meshstore dev` does, with in-process fault injection.
     pub inner_faults: bool,
     /// Additional lines for the sections `[storage]` and `[raft]`.
     pub storage: &'static str,
     pub raft: &'static str,
-    /// Keeps little log and few recent changes, so that memory and disk level off soon.
+    /// Retains only a short log and few recent changes, so that memory and disk usage level off quickly.
     pub retains_little: bool,
     pub seed: u64,
 }
@@ -136,7 +136,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts the nodes that do not run, and waits until all are ready.
+    /// Starts the nodes that are not running, and waits until all are ready.
     pub async fn start_all(&mut self) -> Result<(), String> {
         for node in self.nodes.iter_mut().filter(|node| !node.runs()) {
             node.start();
@@ -170,10 +170,10 @@ impl Cluster {
         }
     }
 
-    /// Cuts the power of these nodes: unsynced data is lost. They do not run afterwards.
+    /// Cuts the power of these nodes: unsynced data is lost. The nodes stay down.
     pub fn cut_power(&mut self, ids: &[u64], frozen: bool) -> Result<(), String> {
         for node in self.nodes.iter_mut().filter(|node| ids.contains(&node.id)) {
-            // Frozen nodes cannot answer anyone in the time between the power cuts.
+            // Freezing the nodes first keeps them from responding between the individual power cuts.
             if frozen {
                 node.signal(Signal::STOP);
             }
@@ -188,8 +188,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Prepares a node with a copy of another's directory; the original must not run. The copy has addresses of its own, which
-    /// only its own configuration contains.
+    /// Prepares a node with a copy of another's directory; the original must not be running. The copy has addresses of
+    /// its own, which only its own configuration contains.
     pub fn copy_of(&self, id: u64) -> Node {
         let others: String = self.nodes.iter().filter(|node| node.id != id).map(Node::listed).collect();
         let original = self.nodes.iter().find(|node| node.id == id).unwrap();
@@ -200,7 +200,7 @@ impl Cluster {
             }
             None => addresses(),
         };
-        // Not on the node's own volume, which may be full.
+        // The copy does not go on the node's own volume, which may be full.
         let [toml, data, log] = ["copy.toml", "copy", "copy.log"].map(|name| original.toml.with_file_name(name));
         let mut created = Node::new(id, addresses, toml, data, log);
         created.binary = original.binary.clone();
@@ -224,7 +224,7 @@ impl Cluster {
             fs::remove_dir_all(&node.data).unwrap();
         }
         (node.id, node.join) = (new, join);
-        // `cluster.toml` lists the founders, so the new node needs a file of its own.
+        // `cluster.toml` lists only the founding members, so the new node needs its own file.
         node.toml = node.toml.with_file_name(format!("node-{new}.toml"));
         fs::write(&node.toml, format!("{common}{}", node.listed())).unwrap();
         new
@@ -247,7 +247,7 @@ impl Cluster {
         Client::builder().endpoints(self.endpoints()).deadline(deadline).connect_lazy().unwrap()
     }
 
-    /// The leader with the highest term, if any node says that it leads.
+    /// The leader with the highest term, if any node claims to be leader.
     pub async fn leader(&self) -> Option<u64> {
         let mut leader: Option<(u64, u64)> = None;
         for node in self.nodes.iter().filter(|node| node.serves()) {

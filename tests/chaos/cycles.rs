@@ -1,5 +1,5 @@
-//! Many short lives: a cluster under load is killed, loses its power, or has its files damaged. After its next start it must have
-//! everything that was acknowledged.
+//! Many short crash cycles: a cluster under load is killed, loses power, or has its files damaged. After it restarts,
+//! it must have every acknowledged write.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -66,7 +66,7 @@ fn progress(description: &str, cycle: u64, total: u64, totals: &Totals) {
     }
 }
 
-/// In each cycle sends SIGKILL to one node, the leader, a majority, or all of three.
+/// In each cycle, sends SIGKILL to one node, the leader, a majority, or all three nodes.
 pub async fn kills(cycles: u64, seed: u64, out: &Path) -> Totals {
     let mut rng = StdRng::seed_from_u64(seed);
     let logs = fresh(out.join("kills"));
@@ -86,7 +86,8 @@ pub async fn kills(cycles: u64, seed: u64, out: &Path) -> Totals {
     run_cycles(&mut cluster, "kills", cycles, &mut rng, strike).await
 }
 
-/// Cuts the power of all nodes in each cycle. With one node there is no other that could restore what it lost; `all` uses three.
+/// Cuts the power of all nodes in each cycle. Uses three nodes if `all` is set, and otherwise a single node, which has
+/// no peer to restore what it lost.
 pub async fn power_cuts(cycles: u64, all: bool, seed: u64, out: &Path) -> Totals {
     let mut totals = Totals::default();
     let of_ext4 = cycles.div_ceil(2);
@@ -99,7 +100,8 @@ pub async fn power_cuts(cycles: u64, all: bool, seed: u64, out: &Path) -> Totals
         let logs = fresh(out.join(format!("powercuts-{kind:?}")));
         let mut cluster = Cluster::start(&settings, &logs).await;
         let strike = async |cluster: &mut Cluster, rng: &mut StdRng| {
-            // Varies how long the kernel has to write pages back by itself: with a short life, only synced data survives.
+            // Varies how long the kernel has to write pages back by itself: in a short cycle, only synced data
+            // survives.
             tokio::time::sleep(Duration::from_millis(rng.random_range(0..400))).await;
             let frozen = rng.random_bool(0.5);
             let ids = cluster.ids();
@@ -152,7 +154,7 @@ async fn run_cycles(
     totals
 }
 
-/// Damages files of a single node: it must refuse to start and name the damage, or still have all its data.
+/// Damages files of a single node: it must refuse to start and report the damage, or still have all its data.
 pub async fn damages(cycles: u64, seed: u64, out: &Path) -> Totals {
     let mut rng = StdRng::seed_from_u64(seed);
     let logs = fresh(out.join("damage"));
@@ -221,7 +223,7 @@ async fn damage_once(
     Ok(())
 }
 
-/// Starts the damaged node. Returns its last message if it refuses, `None` if it serves.
+/// Starts the damaged node. Returns its last message if it refuses to start, `None` if it serves.
 async fn start_damaged(cluster: &mut Cluster) -> Result<Option<String>, String> {
     let node = &mut cluster.nodes[0];
     node.start();

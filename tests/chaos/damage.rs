@@ -1,5 +1,6 @@
-//! Damages files of a stopped node: flips a bit, cuts off the end, zeroes a page, or swaps two files. A single node, which no
-//! other can repair, must then either name the damage or still have everything that it ever acknowledged.
+//! Damages files of a stopped node: flips a bit, truncates a file, zeroes a page, or swaps two files. A single node,
+//! which has no peer to repair it, must then either report the damage or still have everything that it ever
+//! acknowledged.
 
 use std::{
     fs,
@@ -96,7 +97,7 @@ pub fn damage(directory: &Path, kind: Kind, rng: &mut StdRng) -> String {
     done
 }
 
-/// Whether the last message of a node names the damage.
+/// Whether a node's last message reports the damage.
 pub fn names_the_damage(message: &str) -> bool {
     let named =
         ["is damaged", "newer than this program knows", "lost its log", "belongs to", "no IDENTITY", "is missing"];

@@ -13,8 +13,8 @@ use super::{
     writers::{Writers, check_all},
 };
 
-/// Starts three nodes with the default settings and this round-trip time between them. If it is zero, they run without
-/// namespaces.
+/// Starts three nodes with the default settings and this round-trip time between them. If the round-trip time is zero,
+/// they run without namespaces.
 pub async fn apart(distance: Duration, logs: &Path) -> Cluster {
     let settings = Settings { storage: "", raft: "", network: !distance.is_zero(), ..Settings::plain(3) };
     let mut cluster = Cluster::new(&settings, logs);

@@ -1,4 +1,5 @@
-//! Measures how calls by key fare while one caller makes many expensive counts. It prints the results, and sets no limits.
+//! Measures the latency of point requests while one caller runs many expensive counts. It prints the results, and
+//! asserts no thresholds.
 
 use std::{
     path::Path,

@@ -1,5 +1,5 @@
-//! Measures a node that joins a cluster with much data: how long it takes until it votes, and how the latency of writes changes
-//! meanwhile. It prints the results, and sets no limits.
+//! Measures a node that joins a cluster with a lot of data: how long it takes to become a voter, and how write latency
+//! changes meanwhile. It prints the results, and asserts no thresholds.
 
 use std::{
     path::Path,

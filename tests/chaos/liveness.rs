@@ -1,5 +1,6 @@
-//! The liveness phase with real processes: lasting faults hit a minority, and the cluster must make progress under load
-//! (`meshstore_check::liveness`). Links are those of the switch where there is one; disks and clocks are those of `meshstore dev`.
+//! The liveness phase with real processes: permanent faults hit a minority, and the cluster must make progress under
+//! load (`meshstore_check::liveness`). Link faults are injected in the switch if there is one; disk and clock faults
+//! are those of `meshstore dev`.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use super::{
     node::Node,
 };
 
-/// The free space of a disk that has a size, when the phase begins.
+/// The free space of a size-limited disk when the phase begins.
 const FREE_BYTES: u64 = 64 << 20;
 
 /// Runs the phase on a healthy cluster, and heals it afterwards. Returns a summary, or the violation.
@@ -61,7 +62,7 @@ pub async fn run(world: &mut World, scenario: &Scenario) -> Result<String, Strin
     outcome
 }
 
-/// What is required of a cluster with these faults.
+/// The progress requirements for a cluster with these faults.
 pub fn phase(cluster: &Cluster, scenario: &Scenario, victims: &[(u64, Lasting)], load: Load) -> Phase {
     let fault_of = |node: &Node| victims.iter().find(|(id, _)| *id == node.id).map(|(_, fault)| *fault);
     let endpoints = |is_selected: fn(Option<Lasting>) -> bool| {
@@ -82,7 +83,7 @@ pub fn phase(cluster: &Cluster, scenario: &Scenario, victims: &[(u64, Lasting)],
     }
 }
 
-/// Turns on the faults of the links and of the victims.
+/// Injects the scenario's link faults and the victims' faults.
 pub fn inject_scenario(world: &mut World, scenario: &Scenario, victims: &[(u64, Lasting)]) {
     let all = world.cluster.ids();
     for node in &world.cluster.nodes {

@@ -1,4 +1,4 @@
-//! A memory limit that the kernel enforces, as for a container: a control group (v1) below that of the test.
+//! A memory limit that the kernel enforces, as for a container: a cgroup (v1) nested in the test's own.
 
 use std::{
     fs,
@@ -7,11 +7,11 @@ use std::{
 
 use super::tools::missing;
 
-/// It is removed when dropped, so its processes must have ended by then.
+/// The cgroup is removed on drop, so its processes must have exited by then.
 pub struct MemoryGroup(PathBuf);
 
 impl MemoryGroup {
-    /// Why this is not possible here; `None` if it is.
+    /// Why memory cgroups are unavailable on this machine; `None` if they are available.
     pub fn missing() -> Option<String> {
         missing(true, &[]).or(own_group().is_none().then(|| "needs the memory controller of cgroups v1".into()))
     }

@@ -1,11 +1,11 @@
 //! Chaos tests with real processes: `meshstore serve` in network namespaces and on volumes of its own, under every fault that can
 //! be caused on one machine, while the histories of workloads are recorded and checked.
 //!
-//! `run` makes one run: a cluster (`cluster`, `node`, `network`, `volume`), faults chosen by a seed (`nemesis`), and
-//! the workloads, checkers and report of `meshstore dev check` (`src/check`). `cycles` has many short lives
-//! that end in a kill, a power cut or damaged files; `soak`, `failover`, `greedy` and `joining` measure. Most tests here
-//! are short samples of this. Those named `driven_*` are started by `scripts/chaos`, `scripts/failover` and others, which pass their
-//! options in `CHAOS_*`.
+//! `run` executes one run: a cluster (`cluster`, `node`, `network`, `volume`), faults chosen by a seed (`nemesis`), and
+//! the workloads, checkers and report of `meshstore dev check` (`src/check`). `cycles` runs many short cycles that end
+//! in a kill, a power cut or damaged files; `soak`, `failover`, `greedy` and `joining` take measurements. Most tests
+//! here are short versions of these. Tests named `driven_*` are started by `scripts/chaos`, `scripts/failover` and
+//! others, which pass their options in `CHAOS_*`.
 //!
 //! Tests that need root, or a program that is not installed, are reported as skipped.
 

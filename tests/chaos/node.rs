@@ -23,7 +23,7 @@ use super::{tools::must, volume::Volume};
 /// How long strace may take to detach.
 const DETACH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A node, whether it runs or not.
+/// A node, running or not.
 pub struct Node {
     pub id: u64,
     /// Number of its namespace, volume and addresses. It equals the id of the first node there; later nodes have other ids.
@@ -39,9 +39,9 @@ pub struct Node {
     /// The command prefix that enters its namespace; empty if it has none.
     pub enter: Vec<String>,
     pub volume: Option<Volume>,
-    /// The faults inside it, as `meshstore dev` makes them; `None` if it runs as in production.
+    /// Its in-process faults, as `meshstore dev` injects them; `None` if it runs as in production.
     pub faults: Option<NodeFaults>,
-    /// Whether a current fault may end the process, which must then say why.
+    /// Whether a current fault may make the process exit, in which case it must log the reason.
     pub may_end: bool,
     pub log: PathBuf,
     /// Offset in the log at which the current process began.
@@ -111,7 +111,7 @@ impl Node {
         self.process.is_some()
     }
 
-    /// Whether it runs and is not paused.
+    /// Whether the node is running and not paused.
     pub fn serves(&self) -> bool {
         self.process.as_ref().is_some_and(|process| !process.is_paused())
     }
@@ -126,7 +126,7 @@ impl Node {
         }
     }
 
-    /// Changes the faults inside it, if it takes any.
+    /// Changes the node's in-process faults, if it has fault injection enabled.
     pub fn change_faults(&mut self, change: impl FnOnce(&mut NodeFaults)) {
         let Some(faults) = &mut self.faults else { return };
         change(faults);
@@ -135,13 +135,13 @@ impl Node {
         }
     }
 
-    /// Gives it a disk on which so many bytes are free now, if it takes faults.
+    /// Shrinks the node's disk so that `free_bytes` are free now, if it has fault injection enabled.
     pub fn shrink_disk(&mut self, free_bytes: u64) {
         let disk_bytes = used_bytes(&self.data) + free_bytes;
         self.change_faults(|faults| faults.disk_bytes = Some(disk_bytes));
     }
 
-    /// Sends SIGKILL, if it runs.
+    /// Sends SIGKILL, if the node is running.
     pub fn kill(&mut self) {
         self.process = None;
         self.detach();
@@ -212,7 +212,8 @@ impl Node {
             while tracer.try_wait().unwrap().is_none() && Instant::now() < until {
                 std::thread::sleep(Duration::from_millis(5));
             }
-            // If the process is just dying, strace 6.1 waits for ever for its main thread, and nobody can reap it meanwhile.
+            // If the process is exiting at this moment, strace 6.1 waits forever for its main thread, and the process
+            // cannot be reaped meanwhile.
             let _ = tracer.kill();
             tracer.wait().unwrap();
         }
@@ -244,7 +245,7 @@ impl Node {
         }
     }
 
-    /// Whether it serves and knows a leader.
+    /// Whether the node is serving and knows a leader.
     pub async fn is_ready(&self) -> bool {
         http_get(&self.http, "/readyz").await.is_some_and(|(code, _)| code == 200)
     }
@@ -267,7 +268,7 @@ impl Node {
         error_lines.last().map_or_else(|| "it said nothing".into(), |line| (*line).to_owned())
     }
 
-    /// A client that asks only this node.
+    /// A client that calls only this node.
     pub fn pinned(&self, deadline: Duration) -> Client {
         let client = Client::builder().endpoints([&self.client]).deadline(deadline);
         client.connect_lazy().unwrap().pin(&self.client).unwrap()

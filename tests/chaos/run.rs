@@ -17,7 +17,7 @@ use super::{
     nemesis::{self, ALL, Nemesis, World},
 };
 
-/// Larger histories of valid runs are deleted.
+/// The histories of passing runs are deleted if they exceed this size.
 const KEPT_BYTES: u64 = 16 << 20;
 
 /// The plan of a run. The same plan makes the same choices, but not the same run, since processes and the kernel are not
@@ -30,13 +30,13 @@ pub struct Plan {
     /// Names of the workloads, which run concurrently.
     pub workloads: Vec<String>,
     pub nemeses: Vec<Nemesis>,
-    /// Takes the faults in turn instead of at random, and continues until each was injected.
+    /// Injects the faults in order instead of at random, and continues until each has been injected.
     pub injects_all: bool,
     /// The lasting faults of a liveness phase, which follows the history.
     pub liveness: Option<Scenario>,
     /// Another build, for upgrades.
     pub other_binary: Option<PathBuf>,
-    /// The directory in which the run creates its own.
+    /// The parent of the run's output directory.
     pub out: PathBuf,
 }
 
@@ -48,7 +48,7 @@ impl Plan {
     fn settings(&self, rng: &mut StdRng) -> Settings {
         let mut settings = Settings::plain(self.nodes);
         settings.seed = self.seed;
-        // An older program does not know reads under the lease.
+        // An older binary does not support lease reads.
         let lease_reads = self.seed % 2 == 1 && self.other_binary.is_none();
         settings.raft = match (rng.random_bool(0.5), lease_reads) {
             (true, false) => "keep_entries = 200\n",
@@ -67,7 +67,7 @@ impl Plan {
         settings
     }
 
-    /// The command that makes the same choices again.
+    /// The command line that replays this plan.
     fn command(&self) -> String {
         let Self { seed, seconds, nodes, .. } = self;
         let workloads = self.workloads.join(",");
@@ -78,7 +78,7 @@ impl Plan {
         )
     }
 
-    /// Describes its run in one line.
+    /// Describes the run in one line.
     pub fn line(&self, report: &Report) -> String {
         format!(
             "seed {}, {} nodes, {}: {} answered, {} faults, longest silence {:.1} s: {}",
@@ -92,7 +92,7 @@ impl Plan {
         )
     }
 
-    /// Describes why its run failed, if it did.
+    /// Describes why the run failed, if it did.
     pub fn failure(&self, report: &Report) -> Option<String> {
         report
             .verdict()
@@ -137,7 +137,7 @@ pub async fn run(plan: &Plan) -> Report {
     report
 }
 
-/// Injects faults one after the other, sometimes two at a time, until the time is over. At the end everything is healed.
+/// Injects faults one after the other, sometimes two at a time, until the time is up. At the end everything is healed.
 async fn inject_faults(plan: &Plan, world: &mut World) -> Vec<Fault> {
     let mut faults: Vec<Fault> = Vec::new();
     let end_ns = now_ns() + plan.seconds * 1_000_000_000;
@@ -180,8 +180,8 @@ async fn inject_faults(plan: &Plan, world: &mut World) -> Vec<Fault> {
     faults
 }
 
-/// Splits the faults with these names (or all, if there are none) into those that are possible here, and reasons why others are
-/// not.
+/// Splits the faults with these names (or all, if there are none) into those that this machine supports, and the
+/// reasons why it does not support the rest.
 pub fn available(names: &[String], other_binary: bool) -> (Vec<Nemesis>, Vec<String>) {
     if let Some(unknown) = names.iter().find(|name| Nemesis::by_name(name).is_none()) {
         panic!("there is no nemesis {unknown}; there are:\n{}", nemesis::list());

@@ -40,8 +40,8 @@ pub fn missing(root: bool, programs: &[&str]) -> Option<String> {
     programs.iter().find(|program| !has(program)).map(|program| format!("needs the program {program}"))
 }
 
-/// Removes what killed test processes left behind: network namespaces, and directories with their nodes. These
-/// have the id of the test process in their names.
+/// Removes what killed test processes left behind: network namespaces, and directories with their nodes. Their names
+/// contain the test's process id.
 pub fn sweep() {
     let is_gone =
         |number: &str| number.parse::<u32>().is_ok_and(|_| !std::path::Path::new("/proc").join(number).exists());

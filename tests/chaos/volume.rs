@@ -54,7 +54,7 @@ pub fn rerun_with_private_mounts() -> bool {
 }
 
 impl Volume {
-    /// Why this is not possible here; `None` if it is.
+    /// Why volumes are unavailable on this machine; `None` if they are available.
     pub fn missing() -> Option<String> {
         missing(true, &["mkfs.ext4", "xfs_io", "mount", "umount", "unshare", "fallocate"])
             .or_else(|| run("unshare", &["--mount", "losetup", "--find"]).err())

@@ -29,9 +29,9 @@ const BYTES: usize = 120;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WriteOutcome {
     Acknowledged,
-    /// It may have been written.
+    /// The write may have been applied.
     Unknown,
-    /// It certainly was not written.
+    /// The write was certainly not applied.
     Refused,
 }
 

@@ -5,7 +5,7 @@ use std::{
     process::{Command, Output, Stdio},
 };
 
-/// An endpoint without a server: nobody listens on port 1.
+/// An endpoint without a server: nothing listens on port 1.
 const NOBODY: &str = "127.0.0.1:1";
 
 fn command(arguments: &[&str]) -> Command {
@@ -17,7 +17,7 @@ fn command(arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs the command. Returns the exit code, standard output and standard error.
+/// Runs the CLI. Returns the exit code, standard output and standard error.
 pub(crate) fn run(arguments: &[&str]) -> (i32, String, String) {
     let Output { status, stdout, stderr } = command(arguments).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();

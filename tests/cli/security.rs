@@ -6,7 +6,7 @@ use tempfile::TempDir;
 
 use super::command::run;
 
-/// Runs a command of `security` on a directory.
+/// Runs a `security` subcommand on a directory.
 fn security(directory: &Path, words: &[&str]) -> (i32, String, String) {
     let words: Vec<_> = words.iter().map(|word| word.replace("DIR", directory.to_str().unwrap())).collect();
     run(&["security"].into_iter().chain(words.iter().map(String::as_str)).collect::<Vec<_>>())

@@ -1,5 +1,5 @@
-//! A node with default settings stays within 256 MiB. What counts is its anonymous memory: the kernel reclaims the page cache and
-//! the pages of the program before it kills a container.
+//! A node with default settings stays within 256 MiB. What counts is its anonymous memory: the kernel reclaims the page
+//! cache and the pages of the binary before it kills a container.
 
 use std::{
     fs,
@@ -32,7 +32,7 @@ use tonic_prost::ProstCodec;
 const LIMIT_MIB: u64 = 256;
 const SETTINGS: Settings = Settings { storage: "", raft: "[limits]\nnode_memory_mib = 256\n" };
 
-/// The most anonymous memory that the process of a node has had, in MiB. It is sampled until the process ends.
+/// The peak anonymous memory of a node's process, in MiB. It is sampled until the process exits.
 struct Peak(Arc<AtomicU64>);
 
 impl Peak {
@@ -149,7 +149,7 @@ async fn a_large_deletion_is_applied_replayed_and_watched_within_the_limit() {
     fill(&node.client, KEYS, 10_000).await;
     peak.check("the writes");
     let deleted = delete_keys_before(&node.client, "l").await.unwrap();
-    // Before it is flushed, so that the next start replays it.
+    // Kills the node before the deletion is flushed, so that the next start replays it.
     node.kill();
     assert_eq!(deleted.deleted, KEYS.cast_signed());
     peak.check("the deletion");

@@ -13,8 +13,8 @@
 //! | `security` | TLS and tokens, invalid input from the network |
 //! | `encryption` | encryption at rest, rotation of keys, erasure |
 //! | `edges` | the limits of memory, time and credentials at every edge |
-//! | `memory` | much data and large revisions on a node with little memory |
-//! | `commands` | the command line: first steps, `doctor`, pipes, input files, the runbooks |
+//! | `memory` | large data sets and large revisions on a node with little memory |
+//! | `commands` | the CLI: first steps, `doctor`, pipes, input files, the runbooks |
 //! | `dev` | `meshstore dev`: each fault, starts and stops, `dev check`, the fixture |
 //! | `transcripts` | every command that the manual shows, with its output |
 //! | `released` | the data, responses, commands and gRPC API of earlier releases |

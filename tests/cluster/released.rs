@@ -1,5 +1,5 @@
-//! Checks this build against what each release promised: the data that it stored, its responses, its commands and its gRPC API. What
-//! it promised to Rust programs is in `tests/released/rust`.
+//! Checks this build against what each release promised: the data that it stored, its responses, its commands and its
+//! gRPC API. Its Rust API is checked in `tests/released/rust`.
 
 use std::{fs, path::Path, process::Command};
 
@@ -10,7 +10,7 @@ fn released_interfaces_stay_compatible() {
     if !has_program("python3") {
         return;
     }
-    // Without it the checks compare everything but the gRPC API.
+    // Without `protoc`, the checks compare everything but the gRPC API.
     has_program("protoc");
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let releases: Vec<_> = fs::read_dir(root.join("tests/released"))

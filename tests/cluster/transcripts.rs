@@ -109,7 +109,7 @@ impl Run {
         shell.env("NODE", &self.cluster.endpoints()[0]).env("no_proxy", "*").env("MESHSTORE_BINARY", binary());
         shell.env("MESHSTORE_CLUSTER_TOML", &self.cluster.nodes[0].toml);
         shell.env("MESHSTORE_CLUSTER_DIR", self.home.path().join(".cluster"));
-        // There `meshstore dev` finds no cluster but the page's.
+        // With this `TMPDIR`, `meshstore dev` finds only the page's own cluster.
         shell.env("TMPDIR", self.home.path()).env_remove("MESHSTORE_DEV_CLUSTER");
         for node in &self.cluster.nodes {
             shell.env(format!("DATA_{}", node.id), &node.data).env(format!("PEER_{}", node.id), &node.peer);

@@ -1,5 +1,5 @@
-//! Rolling upgrades, with nodes of two versions in one cluster. The tests that need the program of an earlier release are run by
-//! `scripts/upgrade`, which builds it.
+//! Rolling upgrades, with nodes of two versions in one cluster. The tests that need the binary of an earlier release
+//! are run by `scripts/upgrade`, which builds it.
 
 use std::{
     path::{Path, PathBuf},
@@ -29,7 +29,7 @@ const SECOND_RELEASE_LEVEL: u32 = features::ETCD;
 const LAST_RELEASE_LEVEL: u32 = features::ERASURE;
 const RULE: Retention = Retention { max_age_ms: None, max_count: Some(1_000_000) };
 
-/// The program of a release, from the variable that `scripts/upgrade` sets.
+/// The binary of a release, from the variable that `scripts/upgrade` sets.
 fn release(variable: &str) -> PathBuf {
     std::env::var_os(variable).unwrap_or_else(|| panic!("{variable} is not set; run scripts/upgrade")).into()
 }
@@ -52,7 +52,7 @@ async fn the_first_use_of_a_feature_needs_only_a_majority() {
         until("all members to report their feature level", async || node.log().contains(ALL_REPORTED).then_some(()))
             .await;
     }
-    // Node 2 has to learn from node 1, which has to remember.
+    // Node 2 must learn the feature levels from node 1, which must have persisted them.
     let saved = cluster.node(1).data.join("MEMBER_LEVELS");
     let has_both = async || std::fs::read_to_string(&saved).ok().filter(|levels| levels.matches(';').count() == 2);
     until("node 1 to save the levels", has_both).await;
@@ -130,7 +130,7 @@ async fn a_new_feature_waits_until_all_nodes_are_upgraded() {
     verify_data(&cluster, &load.finish().await, 256).await;
 }
 
-/// Restarts the nodes with a program as `docs/guides/upgrading.md` says: one by one, the leader last.
+/// Restarts the nodes with this binary as `docs/guides/upgrading.md` says: one by one, the leader last.
 async fn roll(cluster: &mut Cluster, load: &mut Load, program: &Path) {
     let leader = cluster.leader().await;
     for id in (1..=3).filter(|id| *id != leader).chain([leader]) {
@@ -143,7 +143,7 @@ async fn roll(cluster: &mut Cluster, load: &mut Load, program: &Path) {
     }
 }
 
-/// Runs a program's command, which must succeed, and returns its output.
+/// Runs a CLI command with this binary, and returns its output. The command must succeed.
 fn run_program(program: &Path, cluster: &Cluster, line: &str) -> String {
     let mut command = Command::new(program);
     command.env("MESHSTORE_ENDPOINTS", cluster.endpoints().join(",")).args(["--timeout", "60s"]);
@@ -177,7 +177,8 @@ fn fill(program: &Path, cluster: &Cluster, name: &str) -> Vec<String> {
     .into()
 }
 
-/// Upgrades a cluster of a release under load, goes back, and upgrades it for good. `level` is the release's feature level.
+/// Upgrades a cluster from a release under load, rolls it back, and upgrades it permanently. `level` is the release's
+/// feature level.
 async fn upgrade_and_roll_back(old: &Path, level: u32) {
     let new = binary();
     let mut cluster = Cluster::with_default_segments(3, EAGER);
@@ -199,7 +200,7 @@ async fn upgrade_and_roll_back(old: &Path, level: u32) {
     reads.extend(fill(&new, &cluster, "between"));
     let outputs = |cluster: &Cluster| reads.iter().map(|read| run_program(old, cluster, read)).collect::<Vec<_>>();
     let upgraded = outputs(&cluster);
-    // Until the upgrade is finished sessions keep only small results, which is worth a reminder.
+    // Until the upgrade is finished, sessions keep only small results, so `doctor` prints a reminder.
     if raises_level {
         assert!(
             run(&["doctor", "--endpoints", &cluster.nodes[0].client]).1.contains("meshstore member finish-upgrade")
@@ -225,7 +226,7 @@ async fn upgrade_and_roll_back(old: &Path, level: u32) {
         return;
     }
 
-    // Now the old program refuses the data, and leaves it to the new one.
+    // Now the old binary refuses the data, and leaves it intact for the new one.
     let node = cluster.node(3);
     assert!(node.terminate().await.success());
     node.binary = old.into();
@@ -335,7 +336,8 @@ async fn only_finish_upgrade_raises_the_feature_level_after_a_restart() {
     until("node 2 to be added", async || client.cluster().add(2, &added.peer, false).await.ok()).await;
     cluster.voter(2).await;
     client.cluster().transfer_leadership(2).await.unwrap();
-    // `examine` also makes node 2 ask for node 1's level. Until it knows that, the put below could not raise the level.
+    // `examine` also makes node 2 request node 1's feature level. Until node 2 has it, the put below could not raise
+    // the level.
     let second = cluster.node(2).pinned();
     until("node 2 to keep the way back", async || {
         second.cluster().examine().await.ok().filter(|it| it.session_checks_off)
@@ -345,7 +347,7 @@ async fn only_finish_upgrade_raises_the_feature_level_after_a_restart() {
     assert!(cluster.node(2).status(false).await.unwrap().feature_level < features::MOMENTS);
 
     client.cluster().finish_upgrade().await.unwrap();
-    // Each node answers with what it has applied.
+    // Each node responds from its own applied state, so poll.
     let is_finished =
         async || level().await == features::LEVEL && !client.cluster().examine().await.unwrap().session_checks_off;
     until("the highest level", async || is_finished().await.then_some(())).await;

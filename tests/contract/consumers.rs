@@ -18,7 +18,7 @@ use super::harness::with_nodes;
 /// Longer than any test takes.
 const LONG: Duration = Duration::from_secs(3_600);
 
-/// Runs a test with a mailbox that has this many messages, whose contents are their numbers.
+/// Runs a test with a mailbox of `count` messages, each containing its own number.
 fn with_messages(count: usize, test: impl AsyncFnOnce(Client, Mailbox) + 'static) {
     simulated::run(async move {
         let nodes = Nodes::start(1, "memory").await;
@@ -42,7 +42,7 @@ async fn next(consumer: &Consumer) -> Delivery {
     consumer.next().await.unwrap().unwrap()
 }
 
-/// Takes and acknowledges messages.
+/// Receives and acknowledges messages.
 async fn handle(consumer: &Consumer, count: usize) {
     for _ in 0..count {
         consumer.ack(next(consumer).await.claim());

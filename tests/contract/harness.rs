@@ -1,7 +1,8 @@
 //! Runs a case against a cluster of its own.
 //!
 //! `MESHSTORE_TEST_CLUSTER` selects the kind of cluster: `three-nodes-tls` (the default), `three-nodes`, `single-node`,
-//! `memory-engine`, or `running` for the one at `MESHSTORE_ENDPOINTS`. The cases share that one, so run them one at a time.
+//! `memory-engine`, or `running` for the one at `MESHSTORE_ENDPOINTS`. The cases share a running cluster, so run them
+//! one at a time.
 
 use std::{collections::BTreeMap, env, sync::Mutex};
 
@@ -60,7 +61,7 @@ pub async fn with_cluster(test: impl AsyncFnOnce(Client)) {
     with_nodes(nodes, test).await;
 }
 
-/// Runs a test with a client of these nodes, and ends them.
+/// Runs a test with a client of these nodes, and then stops them.
 pub async fn with_nodes(nodes: Nodes, test: impl AsyncFnOnce(Client)) {
     if let Some(access) = &nodes.access {
         WITH_TLS.lock().unwrap().extend(nodes.endpoints.iter().map(|address| (address.clone(), access.clone())));

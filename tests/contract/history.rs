@@ -1,4 +1,5 @@
-//! Histories of namespaces, collections and tables. A restart leaves nothing of the past in memory, so it comes from disk.
+//! Histories of namespaces, collections and tables. A restart clears past revisions from memory, so they are then read
+//! from disk.
 
 use std::time::Duration;
 
@@ -127,13 +128,13 @@ async fn historical_reads_use_the_current_owners() {
             assert_eq!(u64::from(past.get("b1").await.is_ok()), expected, "{principal}");
         }
     };
-    // From memory, and from the history.
+    // Checks the changes as read from memory, and then from the history.
     check(&nodes).await;
     let nodes = nodes.restart(admin).await;
     let admin = nodes.ready().await;
     check(&nodes).await;
 
-    // The documents keep their protection when another collection takes their name.
+    // The documents keep their access control when another collection takes their collection's name.
     let stranger = nodes.client_of("service/stranger").connect().await.unwrap();
     let before = admin.state().put("clock", "tock").await.unwrap().revision;
     bills(&admin).insert(&json!({"_id": "b2", "payer": "billing"})).await.unwrap();
@@ -159,7 +160,7 @@ async fn a_service_with_a_dot_in_its_name_can_use_its_grants() {
 
     let notes = |client: &Client| client.broker("").collection("shop.notes");
     notes(&admin).declare(Declaration::new().schema(&json!({"ownerField": "by"}))).await.unwrap();
-    // Without its kind this name is a person's.
+    // Without a kind prefix, this name refers to a person.
     notes(&admin).insert(&json!({"_id": "of a person", "by": "de1.de"})).await.unwrap();
     assert!(matches!(notes(&engine).count(&json!({})).await, Err(Error::PermissionDenied(_))));
     notes(&admin).grant_access("de1.de", Permission::Write, "", None).await.unwrap();
@@ -236,7 +237,7 @@ async fn without_a_history_any_node_serves_the_next_page_whatever_others_list() 
     let second = origin.list_keys("", page(&first.next_cursor)).await.unwrap();
     let other = client.clone().pin(&nodes.endpoints[1]).unwrap();
     let mut rounds = 0;
-    // Until the other node cannot read that revision by itself.
+    // Writes until the other node can no longer read that revision on its own.
     while rounds < 100 || other.clone().at_revision(first.revision).config().get("b").await.is_ok() {
         client.config().save("b", &"x".repeat(300_000)).await.unwrap();
         origin.list_keys("", page("")).await.unwrap();

@@ -27,7 +27,7 @@ fn orders(client: &Client) -> Documents {
     client.broker("shop").collection("orders")
 }
 
-/// The orders have an index on their customer, who has ten of them, and all have different prices.
+/// Loads the data. The orders are indexed by customer, each customer has ten orders, and all prices differ.
 async fn load(client: &Client) {
     orders(client).declare_built(Declaration::new().index(IndexSpec::ascending("customer"))).await.unwrap();
     let order = |number| Order { customer: number / 10, cents: number * 7_919 % RECORDS };
@@ -65,7 +65,7 @@ async fn upserts_need_an_index_on_part_of_their_filter(client: &Client) {
     assert!(!inserted.upserted_id.is_empty());
     match orders(client).upsert(&json!({"state": "unindexed"}), &update).await {
         Err(Error::Refused(reason)) => assert!(reason.contains("add an index"), "{reason}"),
-        // The writer may have been held up for the whole search.
+        // The concurrent writer may have been stalled during the whole search.
         other => assert!(!other.unwrap().upserted_id.is_empty()),
     }
 }

@@ -19,21 +19,21 @@ use serde_json::{Value, json};
 
 use super::cases::leader;
 
-/// Calls of the leader that are not writes in a session.
+/// Calls served by the leader that are not session writes.
 const SESSIONLESS_CALLS: [&str; 14] = [
-    // A second one is unused, and expires.
+    // A retry creates a second session or transaction, which is never used and expires.
     "Session/OpenSession",
     "Storage/BeginTransaction",
-    // Their response has no result.
+    // The responses of these calls carry no result.
     "Session/KeepSession",
     "Session/CloseSession",
     "Storage/Rollback",
     "Cluster/ListMembers",
     "Mailbox/ListActivity",
     "Mailbox/Route",
-    // It is identified by its own id, and is repeated in `engines::requests`.
+    // A request is deduplicated by its own id; `engines::requests` tests its retries.
     "Mailbox/Request",
-    // They change Raft's membership, and are repeated in `cluster::members`.
+    // These calls change the Raft membership; `cluster::members` tests their retries.
     "Cluster/AddMember",
     "Cluster/RemoveMember",
     "Cluster/PromoteMember",
@@ -74,7 +74,7 @@ async fn lose_every_response(size: Size) {
     script.client = connect(&nodes).await;
     script.retry_all().await;
 
-    // An erasure deletes the results although they are not confirmed, so it comes last.
+    // An erasure deletes even the stored results that the client has not confirmed, so it comes last.
     script.calls.clear();
     script.write("Erasure/Erase", json!({})).await;
     script.change_leader().await;
@@ -156,7 +156,7 @@ impl Script {
             let fields = response.as_object_mut().unwrap();
             fields.remove("leaderId");
             if !is_in_session(call.name) {
-                // These say where and when the response was made.
+                // These fields describe where and when the response was produced.
                 fields.remove("nodeId");
                 fields.remove("revision");
                 for delivery in fields.get_mut("deliveries").and_then(Value::as_array_mut).into_iter().flatten() {
@@ -289,7 +289,7 @@ async fn documents(script: &mut Script) {
     let take = jobs(json!({"filterJson": "{\"n\":1}", "updateJson": "{\"$inc\":{\"n\":1}}"}));
     let taken = script.write("Broker/FindAndUpdate", take.clone()).await;
     assert_eq!(taken["document"]["id"], key(0));
-    // The call finds nothing now, and would find something in the later retries.
+    // The call matches nothing now, but would match if a later retry executed it again.
     assert_eq!(script.write("Broker/FindAndUpdate", take).await["matched"], "0");
     let update = jobs(json!({"filterJson": "{}", "updateJson": "{\"$max\":{\"n\":1}}"}));
     let updated = script.write("Broker/Update", update).await;

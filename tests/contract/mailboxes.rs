@@ -41,7 +41,7 @@ async fn messages_from_before_the_first_use_of_queues_are_delivered_in_order() {
             "a downgrade is possible"
         );
 
-        // Stored while the backfill runs, before and behind it.
+        // Stores messages while the backfill runs, on both sides of its position.
         let writer = async {
             for number in 0..50 {
                 client.messages().store(message(format!("{number:02}"), "a", "late")).await.unwrap();
@@ -89,7 +89,7 @@ async fn an_engine_reads_only_its_own_mailbox_and_sends_only_in_its_own_name() {
     assert_denied(de.messages().list_all(MessageFilter::default()).await);
     assert_denied(de.messages().list_all(MessageFilter { to: Some("pt".into()), ..MessageFilter::default() }).await);
     assert_denied(de.watch(Target::Mailbox { to: Some("pt".into()), from: None }).start().await);
-    // Neither in another's name, nor over another's message, by any call.
+    // No call may send under another sender's name, or overwrite another sender's message.
     let delivery = de.mailbox("de").next().await.unwrap();
     for forged in [message("new", "nl", "pt"), message("theirs", "de", "pt")] {
         assert_denied(de.messages().store(forged.clone()).await);
@@ -111,7 +111,7 @@ async fn an_engine_reads_only_its_own_mailbox_and_sends_only_in_its_own_name() {
     assert_eq!(old.mailbox("pt").next().await.unwrap().message().id, "theirs");
 }
 
-/// With the grants that the manual gives to an engine.
+/// Uses the grants that the manual gives to an engine.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replaced_engine_is_fenced_and_its_successor_gets_its_messages() {
     use meshstore::client::topology::{JoinPolicy, MeshChange, NodeChange, NodeSpec, Spec};

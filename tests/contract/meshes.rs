@@ -73,7 +73,7 @@ async fn nodes_of_the_same_name_have_their_own_mailbox_state_presence_and_grants
     assert_eq!(drain(staging.mailbox()).await, ["within staging"]);
     assert_eq!(drain(production.mailbox()).await, ["to the bare name"]);
 
-    // It does not inherit the address of its namesake.
+    // When the production node is removed, the staging node of the same name does not inherit its address.
     apply(&admin, "production", &["edge"]).await;
     assert!(matches!(admin.topology().node_by_name("gateway").await, Err(Error::NotFound { .. })));
     staging.presence().check().await.unwrap();

@@ -1,4 +1,4 @@
-//! Presence where it needs a cluster of its own: with permissions, and with more nodes than one transaction can remove.
+//! Presence tests that need their own cluster: with permissions, and with more nodes than one transaction can remove.
 
 use std::time::Duration;
 
@@ -73,7 +73,7 @@ async fn an_engine_acts_only_for_its_own_node() {
     assert_needs(engine.leases().revoke(neighbour.lease()).await, "admin lease");
     assert_needs(presence.client().state().put("key", "a fence allows nothing").await, "state:key");
 
-    // Neither a successor with another identity nor an operator needs a right on the lease of the engine.
+    // Neither a successor with another identity nor an operator needs permission on the engine's lease.
     grant("service/shop", "write node-state:n0").await;
     grant("service/shop", "write lease").await;
     let standby = nodes.client_of("service/shop").connect().await.unwrap();

@@ -52,7 +52,7 @@ struct Table {
 
 struct Row {
     setting: String,
-    /// In TOML; `None` if the page describes it in words.
+    /// The default value in TOML; `None` if the page describes it in words.
     default: Option<String>,
     /// Such as `1 to 1024`.
     range: Option<String>,
@@ -93,7 +93,7 @@ fn documented() -> Vec<Table> {
     read("docs/reference/configuration.md").split("\n## `").skip(1).map(table).collect()
 }
 
-/// The names that the error for an unknown setting offers instead.
+/// The valid names that the error for an unknown setting suggests.
 fn expected_names(error: &Invalid) -> impl Iterator<Item = &str> {
     error.rule().split_once("expected").unwrap().1.split('`').skip(1).step_by(2)
 }

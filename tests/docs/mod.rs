@@ -125,7 +125,7 @@ fn written(name: &str, value: u64) -> Vec<String> {
     exact.map(|(unit, name)| format!("{} {name}", grouped(value / unit))).collect()
 }
 
-/// Finds the first of these values that stands by itself in a text. Returns the text after it.
+/// Finds the first of these values that occurs as a whole word in a text. Returns the text after it.
 fn text_after<'a>(text: &'a str, any: &[String]) -> Option<&'a str> {
     let is_part = |c: char| c.is_alphanumeric() || c == ',' || c == '.';
     let matches = any.iter().flat_map(|one| text.match_indices(one.as_str()));
@@ -193,7 +193,7 @@ fn pages(folder: &str) -> Vec<String> {
     found
 }
 
-/// The anchor that a forge gives to a heading.
+/// The anchor that a Git hosting site generates for a heading.
 fn anchor(heading: &str) -> String {
     let words = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
     words.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect()

@@ -33,7 +33,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """The long scenarios come first, so that the workers end together."""
+    """Runs the long scenarios first, so that the workers finish together."""
     items.sort(key=lambda item: item.path.name != "test_outages.py")
 
 
@@ -50,7 +50,10 @@ def programs(pytestconfig: pytest.Config) -> dict[str, Path]:
 
 @pytest.fixture(scope="session")
 def cluster() -> Iterator[Cluster]:
-    """The shared node. A first mesh takes the names of the nodes, so that addresses are `MESH/NAME` in any order of the tests."""
+    """The shared node.
+
+    An initial mesh claims the bare node names, so that addresses are `MESH/NAME` in any test order.
+    """
     with Cluster(1) as cluster, closing(Mesh(cluster, "namesakes", "abcde", {})):
         yield cluster
 

@@ -16,7 +16,7 @@ from waiting import until
 
 GUIDE = Path(__file__).parents[2] / "docs/guides/services.md"
 GUIDE_PORT = "1053"
-# Above the ports of `meshstore dev`, and below those of outgoing connections.
+# Above the ports of `meshstore dev`, and below the ephemeral ports.
 PORTS = range(20_000, 30_000)
 
 
@@ -45,7 +45,10 @@ class Resolver:
         return sorted(output.splitlines())
 
     def dig(self, name: str, record_type: str = "A") -> list[str]:
-        """The records of a name. For a failure it returns all output, so that this does not pass for an absent instance."""
+        """The records of a name.
+
+        On failure, returns all output, so that a failure is not mistaken for an absent instance.
+        """
         lines = self.run(f"dig @127.0.0.1 -p {self.port} +noall +comments +answer {name} {record_type}")
         if not any(re.search("status: (NOERROR|NXDOMAIN)", line) for line in lines):
             return ["dig has failed", *lines]
@@ -54,7 +57,10 @@ class Resolver:
 
 @contextmanager
 def serve(cluster: Cluster, directory: Path) -> Iterator[Resolver]:
-    """Runs CoreDNS in a directory. For a cluster with TLS, that must have the files that the guide names."""
+    """Runs CoreDNS in a directory.
+
+    For a cluster with TLS, the directory must contain the files that the guide names.
+    """
     corefile, secured_plugin = blocks("text")
     scheme = "http"
     if "MESHSTORE_CA" in cluster.env:

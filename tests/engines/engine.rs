@@ -1,6 +1,6 @@
 //! The Rust engine of the scenario suite: `scenario_engine ENDPOINTS MESH NODE [CACHE]`. The programs in Go and Python do the same.
 //!
-//! It takes a command from each line of its input, and stops at the end of that. It prints a line for each event.
+//! It reads one command per line from standard input, and stops at end of input. It prints a line for each event.
 
 #![expect(clippy::print_stdout, reason = "the suite reads the output")]
 

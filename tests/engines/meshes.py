@@ -42,7 +42,7 @@ class Mesh:
         return engine
 
     def start_all(self, program: Path, nodes: Iterable[str]) -> list[Engine]:
-        """Starts engines side by side, and waits until they are connected."""
+        """Starts engines concurrently, and waits until they are connected."""
         engines = [self.launch(program, node) for node in nodes]
         for engine in engines:
             engine.do("ready")

@@ -51,11 +51,11 @@ class Engine:
                 self._log.append(line)
 
     def begin(self, command: str) -> None:
-        """Gives a command without waiting for its `result`."""
+        """Sends a command without waiting for its `result`."""
         print(command, file=self._process.stdin, flush=True)
 
     def result(self) -> str:
-        """The line with which the oldest open command ends: `ok VALUE` or `error CLASS TEXT`."""
+        """The result line of the oldest pending command: `ok VALUE` or `error CLASS TEXT`."""
         return self._results.get(timeout=PATIENCE)
 
     def attempt(self, command: str) -> str:
@@ -131,5 +131,5 @@ class Engine:
         return code
 
     def transcript(self) -> str:
-        """All that it has printed, for the report of a failed test. Polling repeats lines, so repetitions are left out."""
+        """All its output, for the report of a failed test. Polling repeats lines, so duplicates are omitted."""
         return "\n".join([f"--- {self._title}", *(line for line, _ in groupby(self._lines)), self.log()])

@@ -7,7 +7,7 @@ from waiting import until, until_equal
 DAMAGES = {
     "empty": lambda content: b"",
     "truncated": lambda content: content[: len(content) // 2],
-    # This still decodes, so only the checksum can tell.
+    # This still decodes, so only the checksum detects the change.
     "altered": lambda content: content.replace(b"billing", b"milling"),
 }
 

@@ -1,4 +1,4 @@
-"""What `run` does with a message, by how its handler ends."""
+"""What `run` does with a message, depending on the handler's outcome."""
 
 from itertools import accumulate
 
@@ -31,7 +31,7 @@ def test_a_retry_is_delayed(new_mesh, program):
     mesh = new_mesh("a")
     mesh.start(program, "a")
 
-    # A delay is too short to be seen for certain, so there are failures until one is.
+    # The redelivery delay is too short to observe reliably, so send failing messages until one is seen delayed.
     def is_delayed():
         mesh.send("a", "fail:declined")
         return mesh.mailbox("a").status().delayed > 0
@@ -52,7 +52,7 @@ def test_a_handler_that_times_out_has_failed(new_mesh, program):
     mesh = new_mesh("a")
     mailbox = mesh.mailbox("a")
     mesh.send("a", "sleep:600000")
-    # Leaves one attempt, and so one timeout to wait for.
+    # Uses up all attempts but one, so that the test waits for only one timeout.
     for _ in range(2):
         mailbox.next().nack()
     engine = mesh.start(program, "a")

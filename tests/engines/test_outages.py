@@ -40,7 +40,7 @@ def mesh(new_mesh, programs):
 
 @pytest.fixture
 def engines(mesh, programs):
-    """Engines that have declared one of everything, and follow the graph."""
+    """Engines that have made one declaration of each kind, and follow the graph."""
     engines = {language: mesh.launch(program, language) for language, program in programs.items()}
     for engine in engines.values():
         engine.declare("link spare down", "state busy", "subscribe news", "advertise billing ready")
@@ -49,7 +49,7 @@ def engines(mesh, programs):
 
 
 def sit_out_the_fault(engines):
-    """Lets a fault last, while the engines answer from their graphs and take a new declaration."""
+    """Waits out a fault, while the engines serve from their local graphs and accept a new declaration."""
     for engine in engines.values():
         engine.wait_for_status("degraded")
     time.sleep(OUTAGE)
@@ -131,7 +131,7 @@ def test_of_two_engines_that_start_during_an_outage_the_later_one_stays(cluster,
 
     cluster.kill("all")
     earlier = launch_all()
-    # The store cannot order processes that start within 2 s.
+    # The store cannot order processes that start within 2 s of each other.
     time.sleep(3)
     later = launch_all()
     for engine in earlier.values():
@@ -172,7 +172,8 @@ def test_requests_survive_a_change_of_the_leader(cluster, mesh, engines, fault):
     for caller, callee in callees.items():
         assert engines[caller].result() == f"ok {callee}"
     mesh.wait_until_empty(*engines)
-    # A claim of 2 s may run out during the election, which causes a second attempt. A second request would be a first one again.
+    # A claim of 2 s may expire during the election, which causes a second attempt. A duplicate request would appear as
+    # another first attempt.
     for engine in engines.values():
         assert len(engine.events("got sleep:3000 attempt=1")) == 1
 

@@ -29,7 +29,7 @@ def test_a_failed_handler_refuses_the_request_without_a_retry(new_mesh, program)
 def test_a_request_that_nobody_serves_fails_without_waiting(new_mesh, program):
     mesh = new_mesh("ab")
     a = mesh.start(program, "a")
-    # The timeout exceeds the patience of the test.
+    # The request timeout exceeds the test's own timeout, so these requests must fail immediately.
     for recipient in ("b", "stranger", "@billing"):
         assert a.attempt(f"request {recipient} echo:hello 300000").startswith("error not-found")
     assert mesh.mailbox("b").status().depth == 0

@@ -39,7 +39,7 @@ def test_mail_crosses_all_languages_exactly_once(new_mesh, programs):
 def test_mail_is_forwarded_while_all_handlers_are_busy(new_mesh, program):
     mesh = new_mesh("abc", LINE)
     a, b, c = mesh.start_all(program, "abc")
-    # More than time out while the test is patient, and all ahead of the mail in transit.
+    # More messages than can time out before the test does, all queued ahead of the mail in transit.
     mesh.send("b", *["sleep:600000"] * 30)
     until(lambda: len(b.events("got")) >= 2)
     a.do("route c urgent 600000")

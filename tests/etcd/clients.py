@@ -41,10 +41,10 @@ class Lenient:
 sys.exit(pytest.main(sys.argv[1:], plugins=[Lenient()]))
 """
 
-# The tests of what differs: alarms that clients raise, names of members, and the file of a snapshot.
+# Tests of known differences: alarms that clients raise, member names, and the snapshot file.
 EXPECTED_FAILURES = r"\.test_(create_alarm_\w+|list_alarms|disarm_alarm|member_list|snapshot)$"
 
-# By the name of a test: None if it has passed, else why not. Skipped tests are left out.
+# Maps a test's name to None if it passed, or else to the failure reason. Skipped tests are omitted.
 Results = dict[str, str | None]
 
 
@@ -92,7 +92,10 @@ async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> No
 
 
 def put_tls_before(port: int, certificate: Path, key: Path) -> None:
-    """Speaks TLS at `PORT` for a plain server. The suite for npm wants TLS without logging in, which our nodes do not offer."""
+    """Terminates TLS at `PORT` for a plaintext server.
+
+    The npm suite needs TLS without authentication, which meshstore does not offer.
+    """
 
     async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         answers, requests = await asyncio.open_connection("127.0.0.1", port)
@@ -172,7 +175,7 @@ SUITES: dict[str, Callable[[argparse.Namespace], Results]] = {"rust": rust, "pyt
 
 
 def run_inside(given: argparse.Namespace) -> None:
-    """One suite against one store, as the first process of new namespaces."""
+    """Runs one suite against one store, as the first process of new namespaces."""
     if os.getpid() != 1:
         raise SystemExit("--inside is only for the runs that this script starts")
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
@@ -182,7 +185,7 @@ def run_inside(given: argparse.Namespace) -> None:
 
 
 def results_of(given: argparse.Namespace, suite: str, store: str) -> Results:
-    """Runs a suite, unless only the other store is asked for and there are results of an earlier run."""
+    """Runs a suite, unless only the other store is selected and results from an earlier run exist."""
     found = Path(given.results, f"{suite}-{store}.json")
     if given.only in (None, store) or not found.exists():
         for old in given.results.glob(f"{suite}-{store}.*"):

@@ -36,7 +36,7 @@ def step(pair: Pair, generator: Generator, watches: Watches) -> None:
 
 
 def tamper(pair: Pair) -> None:
-    """Writes one key with different values, and keeps the revisions in step, so that only the data can betray it."""
+    """Writes a different value for one key on each side, in step, so that only the data differs, not the revisions."""
     puts = [{"key": text(b"tampered"), "value": text(value)} for value in (b"one", b"other")]
     answers = [side.grpc("kv/put", put) for side, put in zip((pair.theirs, pair.ours), puts, strict=True)]
     theirs, ours = (int(answer["header"]["revision"]) for answer in answers)
@@ -44,7 +44,7 @@ def tamper(pair: Pair) -> None:
 
 
 def restart(cluster: servers.Cluster, client: Client) -> None:
-    """Kills all our nodes, so that the past must come from their disks."""
+    """Kills all meshstore nodes, so that past revisions must be read from disk."""
     client.close()
     for node in cluster.nodes:
         node.kill()

@@ -50,7 +50,7 @@ DELIBERATE = [
 
 @contextmanager
 def plain_sides(tools: Path, binary: Path) -> Iterator[tuple[Shell, Shell]]:
-    """Three members of etcd and three nodes, each called at a follower."""
+    """Three etcd members and three meshstore nodes, each side called through a follower."""
     # Without the first flag etcd refuses to change its members during its first five seconds.
     flags = ["--strict-reconfig-check=false", "--election-timeout=2000", "--bcrypt-cost=4"]
     with servers.etcd(tools, 3, flags) as theirs, servers.meshstore(binary, 3, settings=servers.SLOW_ELECTIONS) as ours:

@@ -24,7 +24,7 @@ STEPS = [
     steps.namespace_deletion,
     steps.start_with_large_secrets,
 ]
-# As kubeadm runs it.
+# The flags that kubeadm uses.
 ETCD_FLAGS = ["--unsafe-no-fsync=false", "--experimental-watch-progress-notify-interval=5s"]
 
 

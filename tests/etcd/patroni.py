@@ -26,7 +26,7 @@ from postgres import SETTINGS, TTL, Commit, Machine, Writer
 
 @dataclass(frozen=True)
 class Outage:
-    """What a fault did: the longest time without a commit, and whether there was a promotion."""
+    """The effect of a fault: the longest time without a commit, and whether there was a promotion."""
 
     fault: str
     seconds: float
@@ -46,7 +46,7 @@ class Database:
         return servers.until("a primary with two standbys", self.primary_of_all)
 
     def primary_of_all(self) -> Machine | None:
-        # This is polled, and each look asks every machine several times.
+        # This is polled, and each poll queries every machine several times.
         time.sleep(0.5)
         primary = next((machine for machine in self.machines if machine.has_role("primary")), None)
         if primary is None or not any(machine.has_role("synchronous") for machine in self.machines):
@@ -67,9 +67,9 @@ class Database:
         return servers.until("a commit", lambda: self.since(now))[0]
 
     def suffer(self, fault: "Fault") -> Outage:
-        """Causes a fault, waits for commits to go on, and starts again what was killed."""
+        """Injects a fault, waits for commits to resume, and restarts what was killed."""
         primary = self.whole()
-        # Else the fault would always come at the same point of Patroni's loop.
+        # Otherwise the fault would always hit the same point of Patroni's loop.
         time.sleep(random.uniform(0, 2))
         leader = self.dcs.leader()
         before = self.next_commit()
@@ -93,7 +93,10 @@ def primary_alone(primary: Machine, _: servers.Node) -> Victims:
 
 
 def dcs_leader_alone(_: Machine, leader: servers.Node) -> Victims:
-    """The primary should not notice. The wait is long enough for its lease to end if it cannot be kept."""
+    """Kills only the DCS leader, which the primary should not notice.
+
+    The wait is long enough for the primary's lease to expire if it cannot be renewed.
+    """
     leader.kill()
     time.sleep(TTL + 3)
     return [leader]
@@ -117,7 +120,11 @@ FAULTS: list[Fault] = [primary_alone, dcs_leader_alone, both_at_once, dcs_leader
 
 
 def second_primaries(commits: list[Commit]) -> list[str]:
-    """A timeline belongs to one machine, and takes no commit that is sent after a later timeline has acknowledged one."""
+    """Finds split brains.
+
+    A timeline must belong to one machine, and must accept no commit that is sent after a later timeline has
+    acknowledged one.
+    """
     first: dict[int, Commit] = {}
     last: dict[int, Commit] = {}
     found = set()
@@ -132,7 +139,7 @@ def second_primaries(commits: list[Commit]) -> list[str]:
 
 
 def losses(commits: list[Commit], machine: Machine) -> list[str]:
-    """Each machine must come to have every synchronous commit."""
+    """Finds lost commits: each machine must eventually have every synchronous commit."""
     rows = [commit.row for commit in commits if commit.is_synchronous]
     lost = set(rows)
     for _ in range(10):
@@ -157,7 +164,7 @@ def running(dcs: servers.Cluster, directory: Path) -> Iterator[Database]:
 
 
 def torment(database: Database, minutes: float) -> list[Outage]:
-    """Causes the faults in turn, each at least once, while two writers try each machine."""
+    """Injects the faults in turn, each at least once, while two writers try each machine."""
     writers = [Writer(machine, waits, database.commits) for machine in database.machines for waits in (True, False)]
     for writer in writers:
         writer.start()
@@ -205,7 +212,7 @@ def print_ends(logs: list[Path]) -> None:
 
 
 def prove(store: AbstractContextManager[servers.Cluster], minutes: float, logs: Path | None) -> list[str]:
-    """Returns what went wrong."""
+    """Runs the test, and returns the violations."""
     with store as dcs, tempfile.TemporaryDirectory(prefix="meshstore-patroni-") as name, ExitStack() as cleanup:
         directory = Path(name)
         # The machines may run as another user.
@@ -216,7 +223,7 @@ def prove(store: AbstractContextManager[servers.Cluster], minutes: float, logs: 
             outages = torment(database, minutes)
         except TimeoutError:
             print_ends(log_files(dcs, directory))
-            # Standbys that cannot follow may be the result of this.
+            # A second primary may be the reason why standbys cannot follow.
             print(*second_primaries(database.commits), sep="\n")
             raise
         report(outages, database.commits)
@@ -225,7 +232,7 @@ def prove(store: AbstractContextManager[servers.Cluster], minutes: float, logs: 
 
 
 def as_shipped(given: argparse.Namespace) -> AbstractContextManager[servers.Cluster]:
-    """Three nodes that sync, with their program's own election times.
+    """Three nodes that sync, with their default election timeouts.
 
     `servers.SLOW_ELECTIONS` take over 4 s. A primary steps down if the DCS is silent for two thirds of `retry_timeout`.
     """

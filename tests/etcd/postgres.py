@@ -128,7 +128,10 @@ class Machine:
         self.patroni = None
 
     def postgres(self) -> list[int]:
-        """The `family` of PostgreSQL, which is no child of Patroni. Its file may be stale, and name a stranger."""
+        """The `family` of PostgreSQL, which is not a child of Patroni.
+
+        Its pid file may be stale, and name an unrelated process.
+        """
         data = self.home / "data"
         with contextlib.suppress(OSError, ValueError):
             pid = int((data / "postmaster.pid").read_text().partition("\n")[0])
@@ -170,8 +173,8 @@ class Commit:
 class Writer(threading.Thread):
     """Tries to commit rows on one machine, whatever its role, and adds those that were acknowledged to `commits`.
 
-    One that is not synchronous does not wait for a standby. Its rows may be lost, but it shows a second primary even if that has
-    no standby any more.
+    An asynchronous writer does not wait for a standby. Its rows may be lost, but it detects a second primary even if
+    that primary has no standby any more.
     """
 
     def __init__(self, machine: Machine, is_synchronous: bool, commits: list[Commit]) -> None:

@@ -27,9 +27,9 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 ROOT = Path(__file__).resolve().parents[2]
-# Seconds after which a wait is given up. Only a failure takes so long.
+# Timeout of every wait, in seconds. Only a failing test reaches it.
 PATIENCE = 120
-# Slower than by default, so that a loaded machine does not cause an election.
+# Longer than the default, so that a loaded machine does not cause an election.
 SLOW_ELECTIONS = ("raft.election_min_ms=1500", "raft.election_max_ms=2500")
 PORTS = range(10_000, 20_000)
 
@@ -46,13 +46,13 @@ def command_line(description: str | None) -> argparse.ArgumentParser:
 
 
 def environment(**more: str) -> dict[str, str]:
-    """Our environment, without what would point a program at another cluster."""
+    """This process's environment, without the variables that would point a program at another cluster."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith(("ETCD", "MESHSTORE"))}
     return {name: value for name, value in kept.items() if not name.lower().endswith("_proxy")} | more
 
 
 def until(what: str, ask: Callable[[], T | None]) -> T:
-    """Asks until the answer is truthy, and returns it."""
+    """Polls until the result is truthy, and returns it."""
     deadline = time.monotonic() + PATIENCE
     while not (answer := ask()):
         if time.monotonic() > deadline:
@@ -62,7 +62,7 @@ def until(what: str, ask: Callable[[], T | None]) -> T:
 
 
 def fetch(address: str, path: str, body: str | None = None) -> bytes | None:
-    """The answer to a GET, or to a POST of `body`; None if it failed."""
+    """The response to a GET, or to a POST of `body`; None if it failed."""
     connection = http.client.HTTPConnection(address, timeout=10)
     try:
         connection.request("GET" if body is None else "POST", path, body)
@@ -75,7 +75,7 @@ def fetch(address: str, path: str, body: str | None = None) -> bytes | None:
 
 
 class CommandError(RuntimeError):
-    """A command of meshstore has failed."""
+    """A meshstore CLI command has failed."""
 
     def __init__(self, message: str, exit_code: int) -> None:
         super().__init__(message)
@@ -84,7 +84,7 @@ class CommandError(RuntimeError):
 
 @dataclass
 class Node(ABC):
-    """One server. `client` and `peer` are HOST:PORT, and `health` is the address and path that tell if it is ready."""
+    """One server. `client` and `peer` are HOST:PORT, and `health` is the address and path of its readiness check."""
 
     number: int
     client: str
@@ -98,14 +98,14 @@ class Node(ABC):
 
     @abstractmethod
     def pid(self) -> int | None:
-        """The id of its process, if that runs."""
+        """The process id, if the server is running."""
 
     @abstractmethod
     def start(self) -> None:
         """Starts a server that is not running. It may not be ready yet."""
 
     def kill(self, how: signal.Signals = signal.SIGKILL) -> None:
-        """Ends the process, if it runs, and waits for that."""
+        """Signals the process, if it is running, and waits for it to exit."""
         if pid := self.pid():
             os.kill(pid, how)
             until(f"the end of node {self.number}", lambda: self.pid() is None)
@@ -116,7 +116,7 @@ class Node(ABC):
         return fetch(*self.health) is not None
 
     def status(self) -> dict[str, Any]:
-        """The answer to etcd's call Status; empty if there is none. Needs a cluster without TLS."""
+        """The response to etcd's Status call; empty if there is none. Needs a cluster without TLS."""
         return dict(json.loads(fetch(self.client, "/v3/maintenance/status", "{}") or "{}"))
 
     def leads(self) -> bool:
@@ -165,7 +165,7 @@ def restart(*nodes: Node) -> None:
 
 @dataclass
 class Cluster:
-    """Running servers. `program` is the meshstore command, or etcd."""
+    """Running servers. `program` is the meshstore binary, or etcd."""
 
     program: Path
     directory: Path
@@ -194,7 +194,7 @@ class Cluster:
         raise RuntimeError(f"no port from {PORTS[0]} to {PORTS[-1]} is free")
 
     def run(self, *arguments: str) -> str:
-        """Runs a command of meshstore in the cluster's directory, and returns what it prints."""
+        """Runs a meshstore CLI command in the cluster's directory, and returns its output."""
         env = environment(MESHSTORE_ENDPOINTS=",".join(self.addresses))
         done = subprocess.run(
             [self.program, *arguments], cwd=self.directory, env=env, capture_output=True, text=True, check=False

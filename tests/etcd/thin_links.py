@@ -200,7 +200,7 @@ def write_for(cluster: Cluster, seconds: float, value_bytes: int) -> float:
 
 
 def catch_up(cluster: Cluster, network: Network, seconds: float, value_bytes: int) -> float:
-    """The bytes per second at which a follower gets what was written while it was down, from its start on."""
+    """The bytes per second at which a restarted follower receives what was written while it was down."""
     leader, follower = cluster.leader(), cluster.follower()
     follower.kill()
     rate, network.bytes_per_second = network.bytes_per_second, float("inf")
@@ -247,7 +247,7 @@ def listens(node: Node) -> bool:
 def measure(system: System, network: Network, mbit: float, seconds: float) -> bool:
     """Prints a row of the table. Returns whether the target is met."""
     rate = mbit * 125_000
-    # Together the writers keep a second of data waiting.
+    # Together the writers keep one second's worth of data in flight.
     value_bytes = int(rate / WRITERS)
     network.bytes_per_second = rate
     with system.running() as cluster:

@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 ROOT = Path(__file__).resolve().parents[2]
 MANUAL = (ROOT / "docs/guides/kubernetes.md").read_text()
-# Seconds after which a wait is given up. Only a failure takes so long.
+# Timeout of every wait, in seconds. Only a failing test reaches it.
 PATIENCE = 240
 # The address of the test itself in the pods' network.
 GATEWAY = "10.1.0.1"
@@ -31,7 +31,7 @@ CONTROLLERS = "statefulset,serviceaccount,disruption,endpointslice,pvc-protectio
 
 
 def until(what: str, ask: Callable[[], T | None]) -> T:
-    """Asks until the answer is truthy, and returns it."""
+    """Polls until the result is truthy, and returns it."""
     deadline = time.monotonic() + PATIENCE
     while not (answer := ask()):
         if time.monotonic() > deadline:
@@ -45,7 +45,10 @@ def run(line: str) -> None:
 
 
 def https(address: str, method: str, path: str, body: Any = None, token: str = "") -> tuple[int, bytes]:
-    """Status and body of the answer; 0 if there is none. Like a kubelet's probe, it does not check the certificate."""
+    """Status and body of the response; status 0 if there is none.
+
+    Like a kubelet's probe, it does not verify the certificate.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
@@ -81,7 +84,7 @@ def by_name(kind: str) -> dict[str, Any]:
 
 @contextmanager
 def scratch(home: Path) -> Iterator[None]:
-    """Puts `home` and /run into memory. After a failure it prints the ends of the logs in `home`."""
+    """Mounts in-memory file systems on `home` and /run. After a failure, prints the tails of the logs in `home`."""
     os.umask(0o022)
     run(f"mount -t tmpfs -o mode=755 test {home}; mount -t tmpfs namespaces /run")
     try:

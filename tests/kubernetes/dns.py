@@ -1,4 +1,4 @@
-"""Stands in for the cluster's DNS: answers with the addresses that the real controller has put into the endpoint slices."""
+"""Stands in for the cluster's DNS: serves the addresses that the real controller put into the endpoint slices."""
 
 import socket
 import struct
@@ -14,9 +14,9 @@ RESOLV_CONF = (
 class Dns:
     def __init__(self) -> None:
         self.records: dict[str, list[str]] = {}
-        # Answers for pods that replace the true ones, like those of a cache. Empty: the name does not exist.
+        # Stale records that override a pod's real ones, as a cache would serve them. Empty: the name does not exist.
         self.outdated: dict[str, list[str]] = {}
-        # The pods for which such an answer was given.
+        # The pods for which a stale record was served.
         self.misled: list[str] = []
         self.socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self.socket.bind((GATEWAY, 53))

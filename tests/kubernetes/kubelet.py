@@ -1,7 +1,7 @@
 """Stands in for scheduler and kubelet: runs the API server's pods, and reports their addresses and readiness.
 
-A pod has its own network namespace, and a root directory that it cannot write to, with the command, the host's libraries and its
-volumes. User, arguments, environment, mounts and probes are those of the pod's specification.
+A pod has its own network namespace, and a root directory that it cannot write to, with the binary, the host's libraries
+and its volumes. User, arguments, environment, mounts and probes are those of the pod's specification.
 """
 
 import base64
@@ -42,7 +42,7 @@ class Pod:
         self.started = self.terminated = False
         self.exits: list[int] = []
         self.next_start = 0.0
-        # The pod announces its hardware address, since another pod may have had this IP address.
+        # The pod announces its MAC address, since another pod may have had this IP address.
         run(f"""ip netns add {self.link}
             ip link add {self.link} type veth peer name eth0 netns {self.link}
             ip link set {self.link} master pods up
@@ -94,7 +94,7 @@ class Pod:
                     (target / "new").rename(target / name)
 
     def enter(self) -> list[str]:
-        """The words that run the command behind them in this pod."""
+        """The command prefix that runs a program in this pod."""
         assert not self.spec["enableServiceLinks"]
         values: dict[str, str] = {}
         for variable in self.container["env"]:
@@ -133,7 +133,7 @@ class Pod:
                 self.ready = ready
 
     def has_stopped(self) -> bool:
-        """Stops the pod, and takes it from the network once it has."""
+        """Stops the pod, and removes it from the network once it has stopped."""
         if self.process and self.process.poll() is None:
             if not self.terminated:
                 self.process.terminate()
@@ -143,7 +143,7 @@ class Pod:
         return True
 
     def vanish(self) -> None:
-        """Like a machine that loses power: nobody learns that its connections have ended."""
+        """Simulates a power loss: peers are not notified that its connections have closed."""
         assert self.process
         run(f"ip link set {self.link} down")
         self.process.kill()
@@ -156,12 +156,12 @@ class Kubelet:
         self.home = home
         self.dns = Dns()
         self.pods: dict[str, Pod] = {}
-        # The address for the next pod of a name. Others get one that was never used.
+        # The address for the next pod with a given name. Other pods get an unused address.
         self.next_ip: dict[str, str] = {}
         self.links = itertools.count()
         self.hosts = itertools.count(2)
         assert call("POST", "/api/v1/nodes", {"metadata": {"name": "machine"}})[0] == 201
-        # Who holds this keeps the kubelet from acting.
+        # Holding this lock pauses the kubelet.
         self.lock = threading.Lock()
         threading.Thread(target=self.serve, daemon=True).start()
 

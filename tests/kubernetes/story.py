@@ -49,11 +49,11 @@ class Story:
         return done.stdout
 
     def insist(self, script: str) -> str:
-        """Repeats commands until they succeed, since a loaded machine may cause an election at any time."""
+        """Retries commands until they succeed, since a loaded machine may cause an election at any time."""
         return until(script, lambda: None if (done := self.attempt(script)).returncode else done.stdout or "done")
 
     def follow(self, words: str) -> str:
-        """Runs the next commands of the manual, which have these words."""
+        """Runs the manual's next block of commands, which must contain these words."""
         block = self.unused.pop(0)
         assert words in block, block
         # The calls may take longer than usual on a loaded machine.
@@ -68,7 +68,7 @@ class Story:
         until(f"the voters {nodes}", are)
 
     def ready(self, *nodes: int) -> None:
-        """Waits until exactly these pods exist, in their newest form, and are ready."""
+        """Waits until exactly these pods exist, in their latest incarnation, and are ready."""
 
         def are() -> bool:
             wanted = {name: lasting(pod) for name, pod in by_name("pods").items()}
@@ -78,7 +78,7 @@ class Story:
         until(f"the pods {nodes}", are)
 
     def intact(self, after: str, *nodes: int) -> None:
-        """The cluster takes a write, and every pod holds all earlier ones itself. None has failed, or counts as moved."""
+        """Checks that a write succeeds, every pod serves all earlier writes, and none has failed or counts as moved."""
         self.ready(*nodes)
         self.voters(*nodes)
         self.keys.append(f"key-{len(self.keys)}")
@@ -111,7 +111,7 @@ class Story:
         self.intact("installed", 1, 2, 3)
 
     def console_and_metrics(self) -> None:
-        """By the names that the manual gives to browsers and to Prometheus."""
+        """Fetches the console and metrics by the host names that the manual gives for browsers and Prometheus."""
         for host, path, content in [
             ("localhost", "/", "<title>"),
             ("meshstore-1.nodes.meshstore.svc", "/metrics", "meshstore_ready"),
@@ -168,7 +168,7 @@ class Story:
         self.intact("all pods at other addresses", 1, 2, 3)
         assert not set(before.values()) & set(self.ips().values())
 
-        # At first every name leads to the wrong node.
+        # At first every name resolves to the wrong node.
         names = list(self.ips())
         ips = list(self.ips().values())
         swapped = dict(zip(names, ips[1:] + ips[:1], strict=True))

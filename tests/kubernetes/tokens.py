@@ -23,7 +23,7 @@ MOUNTED = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 
 
 def example(language: str, words: str) -> str:
-    """The block of the manual that has these words."""
+    """The manual's code block that contains these words."""
     [block] = [block for block in re.findall(rf"```{language}\n(.*?)```", MANUAL, re.DOTALL) if words in block]
     return str(block)
 
@@ -57,7 +57,10 @@ def encode(part: bytes) -> str:
 
 
 def signed_again(token: str, key: str = "first.key", **changes: Any) -> str:
-    """The token with other claims. The API server itself issues none that lasts less than ten minutes."""
+    """Re-signs the token with changed claims.
+
+    The API server itself issues no token that lasts less than ten minutes.
+    """
     header, payload, _ = token.split(".")
     claims = json.loads(base64.urlsafe_b64decode(payload + "==")) | changes
     text = f"{header}.{encode(json.dumps(claims).encode())}"
@@ -121,7 +124,7 @@ class Node:
 
 
 def start_api_server(*keys: str) -> subprocess.Popen[bytes]:
-    """It signs with the first key, and publishes all."""
+    """Starts an API server that signs with the first key, and publishes all keys."""
     published = " ".join(f"--service-account-key-file={key}" for key in keys)
     signing = f"--service-account-issuer={ISSUER} --service-account-signing-key-file={keys[0]}"
     return control_plane.start_api_server(Path.cwd(), f"--authorization-mode=RBAC {signing} {published}")
@@ -132,7 +135,7 @@ def export_keys() -> None:
 
 
 def start_nodes() -> list[Node]:
-    """One for each way to the keys. The last has them in a file."""
+    """Starts one node for each way of obtaining the keys. The last reads them from a file."""
     for namespace, account in (("meshstore", "default"), ("shop", "cart"), ("other", "cart")):
         kubectl(f"create namespace {namespace}")
         kubectl(f"-n {namespace} create serviceaccount {account}")
@@ -150,7 +153,7 @@ def start_nodes() -> list[Node]:
 
 
 def bad_tokens(good: str) -> dict[str, str]:
-    """By the reason for which each must be refused."""
+    """Invalid tokens, keyed by the reason for which each must be refused."""
     unsigned_header = encode(b'{"alg":"none"}')
     return {
         "has expired": signed_again(good, exp=int(time.time()) - 1),

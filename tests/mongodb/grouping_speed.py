@@ -52,7 +52,7 @@ def call(method: str, **fields: Any) -> Any:
 
 
 def milliseconds(*runs: Callable[[], Any]) -> list[float]:
-    """The median time of each. They take turns, since the speed of a machine changes."""
+    """The median time of each run. The runs alternate, since the speed of a machine varies."""
     rounds = [[timeit(run, number=1) for run in runs] for _ in range(ROUNDS)]
     return [1_000 * median(times) for times in zip(*rounds, strict=True)]
 

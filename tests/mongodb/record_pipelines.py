@@ -1,4 +1,4 @@
-"""Generates documents and pipelines, and prints them with MongoDB's answers.
+"""Generates documents and pipelines, and prints them with MongoDB's results.
 
 usage: python record_pipelines.py URL [SEED] > src/domain/documents/tests/data/pipelines.jsonl
 """
@@ -34,7 +34,7 @@ def sparse(members: Object) -> Object:
 
 
 def moment() -> datetime:
-    """A time near a change of the clocks, or of the year."""
+    """A time near a daylight saving transition, or near the turn of the year."""
     day = datetime.fromisoformat(choice(["2026-03-08", "2026-03-29", "2026-10-25", "2027-01-01", "1999-12-31"]))
     return day + timedelta(milliseconds=randint(-40_000_000, 100_000_000))
 

@@ -1,4 +1,4 @@
-//! Changes of the membership while the faults of a seed happen. About half of the seeds have some.
+//! Membership changes during the faults of a seed. About half of the seeds have them.
 
 use std::{
     sync::{
@@ -105,8 +105,8 @@ pub fn plan(rng: &mut StdRng, founders: u64, length: Duration) -> ChurnPlan {
     churn_plan
 }
 
-/// The operator: makes the changes at their times, one after the other. A change that is refused or not answered in time is not
-/// repeated.
+/// The operator: makes the changes at their times, one after the other. A change that is refused or times out is not
+/// retried.
 pub async fn operate(plan: Plan, changes: Vec<(Duration, Churn)>, gates: Vec<Gate>, seed: u64) -> Ended {
     let client = plan.client(seed)?;
     for (at, change) in changes {
@@ -124,7 +124,7 @@ pub fn is_invited(id: u64) -> bool {
     id.is_multiple_of(2)
 }
 
-/// Invites a node that was started, until it is a member. Repeats this, since the node does not ask by itself.
+/// Invites a started node, and retries until it is a member, since the node does not request to join by itself.
 async fn invite(client: &Client, id: u64) -> meshstore::Result<()> {
     loop {
         match client.cluster().add(id, format!("n{id}:7501"), false).await {

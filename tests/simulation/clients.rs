@@ -40,8 +40,8 @@ pub type Ended = Result<(), Box<dyn std::error::Error>>;
 
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Pause between two rounds of asking all nodes. It is longer, since the simulated network uses up a port for each refused
-/// connection.
+/// Pause between two rounds of polling all nodes. It is longer, since the simulated network uses up a port for each
+/// refused connection.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub fn now_ns() -> u64 {
@@ -127,7 +127,7 @@ pub async fn conclude(plan: Plan, seed: u64) -> Ended {
         let has_leader = statuses.iter().any(|status| status.leader_id != 0);
         let same_applied_index = statuses.windows(2).all(|pair| pair[0].applied_index == pair[1].applied_index);
         let fully_applied = statuses.iter().all(|status| status.applied_index == status.last_log_index);
-        // Removed nodes must have stopped, so only members may answer.
+        // Removed nodes must have stopped, so only members may respond.
         let only_members = statuses.iter().map(|status| status.node_id).eq(members.iter().copied());
         if !members.is_empty() && only_members && has_leader && same_applied_index && fully_applied {
             break (statuses, members);

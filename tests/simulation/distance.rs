@@ -13,7 +13,7 @@ use super::{
 /// Length of a run.
 const LENGTH: Duration = Duration::from_secs(30);
 
-/// Runs three nodes with this round-trip time and these faults. Returns the number of answered calls and of elections.
+/// Runs three nodes with this round-trip time and these faults. Returns the number of completed calls and of elections.
 fn run(seed: u64, distance_ms: u64, faults: Vec<(Duration, Fault)>) -> (usize, usize) {
     let mut all = vec![(Duration::ZERO, Fault::Distance(Duration::from_millis(distance_ms)))];
     all.extend(faults);

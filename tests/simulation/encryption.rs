@@ -59,7 +59,7 @@ async fn erase(plan: &Plan, client: &Client) {
 #[test]
 #[ignore = "second tier"]
 fn rotations_and_erasures_lose_nothing() {
-    // Those that read the past would miss what is erased.
+    // Workloads that read past revisions are excluded, since they would miss the erased data.
     const WORKLOADS: [&str; 6] = ["freshness", "bank", "register", "counter", "documents", "mailbox"];
     let first = number("SIMULATION_SEED").unwrap_or(0);
     let mut rotations = 0;

@@ -25,10 +25,11 @@ use super::faults::DISK_STEP;
 /// 2026-01-01, in milliseconds since 1970.
 const EPOCH_MS: u64 = 1_767_225_600_000;
 
-/// For how long a node that lags applies entries each time, in milliseconds: longer than between two of its attempts.
+/// How long a lagging node applies entries in each period, in milliseconds. It exceeds the interval between the node's
+/// attempts to apply.
 const APPLY_WINDOW_MS: u64 = 5;
 
-/// How often a worker on a hung disk looks whether that is over.
+/// How often a worker on a hung disk checks whether the disk has recovered.
 const HUNG_POLL: Duration = Duration::from_millis(20);
 
 /// Settings that faults change while a node runs.
@@ -39,14 +40,14 @@ pub struct Knobs {
     slept_ms: AtomicU64,
     /// Longest duration of a disk step, in microseconds.
     disk_step_us: AtomicU64,
-    /// Entries are applied only once in so many milliseconds; 0: at once.
+    /// Entries are applied only once per this many milliseconds; 0 means immediately.
     apply_every_ms: AtomicU64,
     /// Whether storage loses the next record.
     loses_record: AtomicBool,
     is_disk_hung: AtomicBool,
     /// The names of the workers that have ever changed the disk.
     disk_writers: Mutex<BTreeSet<&'static str>>,
-    /// The faults of the node's links, as `meshstore dev` makes them.
+    /// The faults of the node's links, as `meshstore dev` injects them.
     pub network: Network,
 }
 
@@ -84,7 +85,8 @@ impl Knobs {
         self.is_disk_hung.store(is_hung, Ordering::SeqCst);
     }
 
-    /// Whether a worker is stuck. One thread runs all nodes, so a write cannot block; instead, a worker that writes gets no step.
+    /// Whether a worker is stuck. One thread runs all nodes, so a write cannot block; instead, a worker that writes is
+    /// not scheduled.
     fn is_stuck(&self, worker: &str) -> bool {
         self.is_disk_hung.load(Ordering::SeqCst) && self.disk_writers.lock().unwrap().contains(worker)
     }
@@ -160,7 +162,7 @@ impl Executor for SlowTasks {
         let disk = self.disk.clone();
         let (sender, running) = tokio::sync::oneshot::channel();
         tokio::spawn(async move {
-            // Nobody listens any more if the node is already gone.
+            // The receiver is gone if the node has already stopped.
             let _ = sender.send(drive_slowly(name, worker, signal, &mut rng, &knobs, &disk).await);
         });
         running

@@ -20,7 +20,7 @@ pub enum Fault {
     /// The current leader loses power. Once another is elected, that one is cut off, and all other nodes lose power at once,
     /// restart, and elect a leader among themselves. If votes were not synced, one term could get two leaders.
     Coup,
-    /// A node starts again, with a sound disk.
+    /// A node starts again, with a healthy disk.
     Restart(u64),
     /// A node is told to shut down; a later `Restart` starts it again.
     Stop(u64),
@@ -36,7 +36,7 @@ pub enum Fault {
     SlowLink(u64, u64, Duration),
     /// Round-trip time between any two nodes.
     Distance(Duration),
-    /// This many packets of a million are lost.
+    /// This many packets per million are lost.
     Lose(u32),
     /// The node dies during its n-th disk operation from now.
     DieAt(u64, u64),
@@ -46,7 +46,7 @@ pub enum Fault {
     Fill(u64, u64),
     /// Each step of the node's disk takes up to this long.
     SlowDisk(u64, Duration),
-    /// The current leader applies entries only once in this time, so its followers are ahead of it.
+    /// The current leader applies entries only once per this period, so its followers are ahead of it.
     LeaderLags(Duration),
     /// All nodes apply entries at once again.
     LagEnds,
@@ -63,7 +63,7 @@ pub enum Fault {
     Lasting(u64, Lasting),
     /// The current leader gets such a fault.
     LeaderLasting(Lasting),
-    /// Links, hung disks and clocks are healed of all lasting faults.
+    /// Heals all permanent faults of links, disks and clocks.
     LastingEnds,
 }
 
@@ -171,8 +171,8 @@ pub fn sleeps(rng: &mut StdRng, nodes: u64, length: Duration) -> Vec<(Duration, 
     sleeps
 }
 
-/// In one seed of two, leaders now and then apply later than their followers. Without this a leader is always first, since apply
-/// takes no simulated time.
+/// In half of the seeds, leaders occasionally apply later than their followers. Without this a leader is always first,
+/// since apply takes no simulated time.
 pub fn lags(rng: &mut StdRng, length: Duration) -> Vec<(Duration, Fault)> {
     let mut lags = Vec::new();
     if !rng.random_bool(0.5) {
@@ -188,8 +188,9 @@ pub fn lags(rng: &mut StdRng, length: Duration) -> Vec<(Duration, Fault)> {
     lags
 }
 
-/// Before a liveness phase: its thin links, lost packets, hung disks and wrong clocks also come and go among the other faults. One
-/// node has them at a time, so a majority of the clocks is always right.
+/// Transient versions of the liveness phase's faults, which come and go among the other faults before that phase:
+/// low-bandwidth links, lost packets, hung disks and wrong clocks. Only one node has them at a time, so a majority of
+/// the clocks is always right.
 pub fn passing(rng: &mut StdRng, nodes: u64, length: Duration) -> Vec<(Duration, Fault)> {
     let mut faults = Vec::new();
     let mut at = Duration::from_millis(rng.random_range(1_000..8_000));

@@ -69,7 +69,7 @@ impl Ledger {
         self.0.lock().unwrap().iter().filter(|(_, event)| matches!(event, Event::Leads { .. })).count()
     }
 
-    /// Records what a node does, and causes the faults of its apply.
+    /// An observer that records a node's events, and injects faults into its apply.
     pub fn observer(&self, node: u64, knobs: Arc<Knobs>) -> Arc<dyn Observer> {
         Arc::new(NodeObserver { node, ledger: self.clone(), knobs })
     }

@@ -1,7 +1,8 @@
-//! The liveness phase: a majority is healed, the other faults stay on for good, and the cluster must make progress under load
-//! (`meshstore_check::liveness`). Only then is everything healed for the usual final checks.
+//! The liveness phase: a majority is healed, the other faults become permanent, and the cluster must make progress
+//! under load (`meshstore_check::liveness`). Only then is everything healed for the usual final checks.
 //!
-//! The tests here are one scenario for each kind of lasting fault, and seeds that choose their scenario after the usual faults.
+//! The tests here are one scenario for each kind of permanent fault, and seeds that choose their scenario after the
+//! usual faults.
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
@@ -23,15 +24,16 @@ use super::{
     world::{self, Report, Script, run_script},
 };
 
-/// The free space of a disk that has a size, when the phase begins.
+/// The free space of a size-limited disk when the phase begins.
 pub const FREE_BYTES: u64 = 16 << 20;
-/// The longest that a phase can take in simulated time, with a follower that catches up over a thin link.
+/// The longest that a phase can take in simulated time, with a follower that catches up over a low-bandwidth link.
 pub const MAX_LENGTH: Duration = Duration::from_mins(15);
 /// How long a healed majority may take for its first write. turmoil does not retransmit, so a connection that has lost a packet
 /// stays dead until its keepalive fails.
 const RECOVERY: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(10);
-/// The gauges of all that a node holds in memory for writes. The nodes share one heap, so they have no resident size of their own.
+/// The gauges of all memory that a node holds for writes. The nodes share one heap, so they have no resident size of
+/// their own.
 const BUFFERS: [&str; 5] =
     ["memtable_bytes", "frozen_bytes", "undo_bytes", "proposals_waiting_bytes", "watch_ring_bytes"];
 
@@ -43,7 +45,8 @@ pub struct Liveness {
 }
 
 impl Liveness {
-    /// With a load that is larger than a disk. On an endless disk, each half of it spans a cycle of compactions.
+    /// A phase whose load exceeds the size of a disk. On an unlimited disk, each half of the load spans a compaction
+    /// cycle.
     pub fn of(scenario: Scenario) -> Self {
         let overwritten_bytes = if scenario.small_disks { 4 << 20 } else { 1 << 20 };
         let total_bytes = if scenario.limits_disks() { 24 << 20 } else { 64 << 20 };
@@ -59,7 +62,7 @@ pub enum Stage {
     Preparing,
     /// The data with age limits is written, so faults may begin.
     Prepared,
-    /// The lasting faults are on.
+    /// The permanent faults are active.
     Begun {
         victims: Vec<(u64, Lasting)>,
         had_faults: bool,
@@ -99,7 +102,8 @@ pub async fn check(plan: Plan, liveness: Liveness, disks: Vec<SimDisk>, stage: R
             if std::env::var_os("SIMULATION_VERBOSE").is_some() {
                 eprintln!("files of node {node} at {} ms: {:?}", clients::now_ns() / 1_000_000, disk.file_sizes());
             }
-            // A disk that has a size cannot grow for ever. If it fills up, its node runs short of space.
+            // Usage of a size-limited disk cannot grow without bound, so it is not tracked. If the disk fills up, its
+            // node runs low on space.
             usage.extend((!liveness.scenario.limits_disks()).then(|| Usage {
                 node,
                 resource: "disk",
@@ -116,7 +120,7 @@ pub async fn check(plan: Plan, liveness: Liveness, disks: Vec<SimDisk>, stage: R
     Ok(())
 }
 
-/// `None` if the node does not serve.
+/// The bytes that a node buffers in memory; `None` if it is not serving.
 async fn buffered_bytes(node: u64) -> Option<u64> {
     let scrape = async {
         let mut stream = turmoil::net::TcpStream::connect(format!("n{node}:7601")).await.ok()?;
@@ -127,12 +131,12 @@ async fn buffered_bytes(node: u64) -> Option<u64> {
     };
     let metrics = timeout(Duration::from_millis(200), scrape).await.ok()??;
     let value = |name: &str| gauge(&metrics, name).unwrap_or_else(|| panic!("there is no gauge {name}"));
-    // Up to its limit, which is close to the whole load, the tail of the log is a cache.
+    // Up to its size limit, which is close to the whole load, the log tail is only a cache, so count just the excess.
     let unsynced = value("log_tail_bytes").saturating_sub(log::Options::default().tail_bytes as u64);
     Some(BUFFERS.into_iter().map(value).sum::<u64>() + unsynced)
 }
 
-/// Runs a scenario on three nodes that had no faults before, with so much load.
+/// Runs a scenario on three nodes that had no faults before, with `total_mib` of load.
 fn run(seed: u64, scenario: Scenario, total_mib: u64) -> Report {
     let mut liveness = Liveness::of(scenario);
     liveness.load.total_bytes = total_mib << 20;
@@ -249,7 +253,7 @@ fn a_seed_with_a_liveness_phase_gives_the_same_trace() {
     super::campaign::run_twice_with_liveness(3, Duration::from_secs(10)).unwrap();
 }
 
-/// In these, old views, a member that takes no entries, or a snapshot press on a disk.
+/// In these seeds, old views, a member that accepts no entries, or a snapshot put pressure on disk space.
 #[test]
 #[ignore = "second tier"]
 fn no_disk_fills_for_seeds_that_once_failed() {

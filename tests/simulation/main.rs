@@ -2,8 +2,9 @@
 //! with disks that lose unsynced data. A seed chooses topology, settings, workloads and faults, and gives the same trace every
 //! time. `docs/internals/testing.md` explains how to extend it.
 //!
-//! The tests here run a few fixed seeds and some that each commit chooses anew; `scripts/simulate` runs as many as you like
-//! ([`campaign`]). A failure prints the seed, the faults and the events of the nodes, and writes the histories to a file.
+//! The tests here run a few fixed seeds and some that are derived from the current commit; `scripts/simulate` runs as
+//! many as you like ([`campaign`]). A failure prints the seed, the faults and the events of the nodes, and writes the
+//! histories to a file.
 
 #![allow(
     clippy::unwrap_used,
@@ -16,7 +17,7 @@
     reason = "a test"
 )]
 
-/// The allocator of the program itself. A run allocates a lot.
+/// The same allocator as the `meshstore` binary. A run allocates a lot.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -41,7 +42,7 @@ use world::{Report, Script};
 const LENGTH: Duration = Duration::from_secs(15);
 /// Number of tests that share the seeds that once found a bug, so that a test runner can run them in parallel.
 const SHARES: usize = 4;
-/// Number of seeds that follow from the commit.
+/// Number of seeds that are derived from the commit.
 const SEEDS_OF_COMMIT: u64 = 8;
 
 fn number(name: &str) -> Option<u64> {
@@ -69,7 +70,8 @@ fn run_with_script(seed: u64, length: Duration, script: Script) -> Report {
     report
 }
 
-/// A number that follows from the checked-out commit, so that its seeds pass for everybody or for nobody. 0 outside a repository.
+/// A number derived from the checked-out commit, so that its seeds pass for everybody or for nobody. 0 outside a
+/// repository.
 fn number_of_commit() -> u64 {
     let output = Command::new("git").args(["rev-parse", "--short=8", "HEAD"]).output().ok();
     let name = output.filter(|output| output.status.success()).and_then(|output| String::from_utf8(output.stdout).ok());
@@ -119,7 +121,7 @@ fn all_invariants_hold_for_fresh_seeds() {
     run_seeds(first..first + SEEDS_OF_COMMIT);
 }
 
-/// Two of the fixed seeds: in one the leader asks a quorum, in the other it reads under its lease.
+/// Uses two of the fixed seeds: in one the leader confirms reads with a quorum, in the other it uses lease reads.
 #[cfg(feature = "sabotage")]
 #[test]
 fn the_fixed_seeds_catch_a_non_monotonic_read() {

@@ -73,11 +73,11 @@ const DISTANCE: u64 = 0xD1_57A;
 const SLEEPS: u64 = 0x51_EE9;
 /// Mixed into the seed for leaders that lag.
 const LAGS: u64 = 0x1A65;
-/// Mixed into the seed for the size and the lasting faults of a run with a liveness phase.
+/// Mixed into the seed for the size and the permanent faults of a run with a liveness phase.
 const LIVENESS: u64 = 0x11FE;
 /// Mixed into the seed for the same faults before that phase.
 const PASSING: u64 = 0xBA55;
-/// In one seed of so many, the leader answers reads without asking a quorum.
+/// In one of this many seeds, the leader serves reads without contacting a quorum.
 pub const LEASE_READS: u64 = 4;
 /// How many calls may begin in a quarter of a second. Without a limit one seed in ten has ten times as many calls as the others,
 /// and takes as long as all of them together.
@@ -94,7 +94,7 @@ pub struct Report {
     pub ledger: Ledger,
     pub faults: usize,
     pub verdicts: Vec<(&'static str, Verdict)>,
-    /// Calls that were answered.
+    /// Number of calls that got a response.
     pub answered: usize,
     /// The histories, as lines of JSON.
     pub lines: Vec<(&'static str, String)>,
@@ -126,7 +126,7 @@ struct Host {
     /// Tells the node to shut down gracefully.
     stop: Arc<Notify>,
     running: bool,
-    /// Whether the node may stop by itself: the plan tells it to, or breaks its disk.
+    /// Whether the node may stop by itself: the plan stops it, or breaks its disk.
     excused: Rc<RefCell<bool>>,
     /// Set when the node has stopped by itself.
     ended: Rc<Cell<Option<AfterStop>>>,
@@ -140,13 +140,13 @@ struct World<'a> {
     sim: turmoil::Sim<'a>,
     hosts: Vec<Host>,
     ledger: Ledger,
-    /// Whether the links have a distance, which must be undone at the end.
+    /// Whether the links have a long-distance delay, which must be removed at the end.
     distant: bool,
     /// The number of elections when a coup began; it continues after the next one.
     coup: Option<usize>,
     /// Later steps of faults such as a coup, with their times.
     later: Vec<(Duration, Fault)>,
-    /// The lasting faults of the network.
+    /// The permanent network faults.
     links: Links,
 }
 
@@ -161,7 +161,7 @@ struct Settings {
     flush_after: Duration,
     keep_entries: u64,
     check_entries: u64,
-    /// Whether the leader answers reads without asking a quorum.
+    /// Whether the leader serves reads without contacting a quorum.
     lease_reads: bool,
     encrypted: bool,
     /// Whether the run has a liveness phase. Other runs keep the network and the settings that their seeds have always had.
@@ -283,7 +283,7 @@ pub fn run_script(seed: u64, length: Duration, script: Script) -> Report {
         // Age limits can hold only while a majority of the clocks is right.
         faults.retain(|(_, fault)| !matches!(fault, Fault::Clock(..) | Fault::Wake(..)));
         faults.extend(faults::passing(&mut StdRng::seed_from_u64(seed ^ PASSING), settings.nodes, length));
-        // What is in force when the phase begins does not end by itself.
+        // Faults that are active when the phase begins do not end on their own.
         faults.retain(|(at, _)| *at < length);
     }
     faults.extend(churn_plan.faults.iter().cloned());
@@ -552,7 +552,7 @@ impl World<'_> {
         }
     }
 
-    /// Heals a majority, and turns the lasting faults on. Returns the other nodes, with their faults.
+    /// Heals a majority, and injects the permanent faults. Returns the other nodes, with their faults.
     fn begin_liveness(&mut self, scenario: &Scenario) -> Vec<(u64, Lasting)> {
         self.ledger.record_at(self.sim.elapsed(), Event::Fault(format!("{scenario:?}")));
         let all = self.ids();
@@ -578,7 +578,7 @@ impl World<'_> {
             host.knobs.set_disk_step(faults::DISK_STEP);
             host.knobs.set_apply_every(Duration::ZERO);
             if scenario.limits_disks() {
-                // A node whose disk was full has yet to take its reserve back.
+                // A node whose disk was full still has to reallocate its reserve.
                 let reserved = host.disk.reserved();
                 host.disk.fill_up(liveness::FREE_BYTES + RESERVE_BYTES.saturating_sub(reserved));
             }
@@ -669,7 +669,7 @@ impl World<'_> {
             host.disk.crash();
         }
         host.disk.set_capacity(None);
-        // Forgets a request to stop that was meant for the process before.
+        // Discards a stop request that was meant for the previous process.
         let _ = host.stop.notified().now_or_never();
         *host.excused.borrow_mut() = false;
         if !std::mem::replace(&mut host.running, true) {
@@ -733,7 +733,7 @@ fn stored_log(host: &Host) -> StoredLog {
     StoredLog { entries: entries.collect(), committed: log.committed().map_or(0, |committed| committed.index) }
 }
 
-/// A node from one start to its end.
+/// One incarnation of a node, from its start until it stops.
 struct Incarnation {
     id: u64,
     settings: Settings,

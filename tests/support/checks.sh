@@ -8,13 +8,14 @@ cache=${MESHSTORE_CI_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/meshstore-ci}
 # The exit code of a check that this machine cannot run, as in Automake and Meson.
 EXIT_SKIPPED=77
 
-# report_skip REASON: reports that something is left out, and goes on. scripts/test collects these lines, and those of skip.rs.
+# report_skip REASON: reports that something is left out, and continues. scripts/test collects these lines, and those of
+# skip.rs.
 report_skip() {
     echo "SKIPPED $*" >&2
     [ -z "${MESHSTORE_SKIPPED:-}" ] || echo "$*" >>"$MESHSTORE_SKIPPED"
 }
 
-# skip REASON: gives up the rest of the check.
+# skip REASON: skips the rest of the check.
 skip() {
     report_skip "$@"
     exit $EXIT_SKIPPED
@@ -59,7 +60,8 @@ need_python() {
         skip "${PYTHON:-python3} is not Python 3.$1 or newer with the module venv"
 }
 
-# isolated COMMAND...: runs it in new namespaces, with which all its ports, mounts and processes end.
+# isolated COMMAND...: runs the command in new namespaces, so that its ports, mounts and processes are cleaned up when
+# it exits.
 isolated() {
     local unshare=(unshare --net --mount --pid --fork --kill-child --mount-proc)
     "${unshare[@]}" true || skip "this user cannot make namespaces"
@@ -74,8 +76,8 @@ locked() (
     "${@:2}" 9<&-
 )
 
-# install_debian PACKAGE...: installs those that are missing, if this is root on a machine with apt. It never fails: whatever needs
-# a package reports its absence. The lock is for checks that run side by side.
+# install_debian PACKAGE...: installs those that are missing, if this is root on a machine with apt. It never fails:
+# whatever needs a package reports its absence. The lock is for checks that run concurrently.
 install_debian() (
     [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null || exit 0
     absent=()
@@ -105,7 +107,8 @@ install_conda() {
 use_venv() {
     locked "$1" install_venv "$1/venv" "$(<"$2")"
     export PATH=$1/venv/bin:$PATH PYTHONPYCACHEPREFIX=$1/bytecode MYPY_CACHE_DIR=$1/mypy
-    # Container images often set this. With the prefix, every start of Python would then compile the standard library again.
+    # Container images often set this variable. With PYTHONPYCACHEPREFIX, every start of Python would then recompile the
+    # standard library.
     unset PYTHONDONTWRITEBYTECODE
 }
 

@@ -19,7 +19,7 @@ pub struct FailingDisk {
 
 #[derive(Default)]
 struct Plan {
-    /// The sync that fails: that of the file or directory whose path ends like this, after this many have succeeded.
+    /// The sync that fails: the path suffix of the file or directory, and how many of its syncs succeed first.
     fail: Option<(String, u32)>,
     struck: Option<PathBuf>,
     again: u32,
@@ -44,7 +44,7 @@ impl FailingDisk {
         self.plan.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets a sync fail: of the file or directory whose path ends with `ends`, after the next `skip` syncs of it.
+    /// Makes a sync fail for the file or directory whose path ends with `ends`, after its next `skip` syncs succeed.
     pub fn fail_sync_of(&self, ends: &str, skip: u32) {
         let mut plan = self.plan();
         (plan.fail, plan.struck, plan.again) = (Some((ends.to_owned(), skip)), None, 0);

@@ -1,4 +1,4 @@
-//! Lets a test hold up the apply of a node.
+//! Lets a test stall a node's apply.
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
@@ -6,7 +6,7 @@ use meshstore_api::model::Position;
 use meshstore_core::Commit;
 use meshstore_raft::state_machine::Observer;
 
-/// An observer that holds up apply between [`Lag::begin`] and [`Lag::end`].
+/// An observer that stalls apply between [`Lag::begin`] and [`Lag::end`].
 #[derive(Default)]
 pub struct Lag(AtomicBool);
 

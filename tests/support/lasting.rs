@@ -1,5 +1,5 @@
-//! The faults that stay on during a liveness phase, for the simulation and for chaos. None of them excuses a cluster from making
-//! progress: they hit a minority, or are ordinary conditions of a site.
+//! The faults that are permanent during a liveness phase, for the simulation and the chaos tests. None of them excuses
+//! a cluster from making progress: they hit a minority, or are ordinary operating conditions.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
 pub const YEAR_MS: i64 = 365 * 86_400_000;
 /// How long the leader's clock is ahead in an excursion.
 pub const EXCURSION: Duration = Duration::from_secs(6);
-/// The delay of thin links in each direction.
+/// The one-way delay of low-bandwidth links.
 pub const THIN_LINK_DELAY: Duration = Duration::from_millis(50);
 const BITS_PER_SECOND: [u64; 3] = [1_000_000, 4_000_000, 20_000_000];
 const MAX_PACKET_BYTES: u64 = 1_200;
@@ -18,15 +18,15 @@ const MAX_PACKET_BYTES: u64 = 1_200;
 /// A fault of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lasting {
-    /// It keeps whatever faults it had when the phase began.
+    /// The node keeps whatever faults it had when the phase began.
     Unhealed,
     Down,
     Isolated,
-    /// It is heard, but hears nothing.
+    /// The node can send, but not receive.
     Deaf,
-    /// It hears, but is not heard.
+    /// The node can receive, but not send.
     Mute,
-    /// Its links carry so many bits per second.
+    /// The node's links are limited to this many bits per second.
     ThinLinks(u64),
     /// Its links lose large packets, so that only heartbeats pass.
     LargePacketsLost,
@@ -54,12 +54,12 @@ impl Lasting {
         *all.choose(rng).unwrap()
     }
 
-    /// Whether the node must catch up in spite of it.
+    /// Whether the node must catch up despite this fault.
     pub fn is_reachable(self) -> bool {
         matches!(self, Self::ThinLinks(_) | Self::ClockAhead)
     }
 
-    /// Adds it to the links among `all` nodes, if it is a fault of the network.
+    /// Adds this fault to the links among `all` nodes, if it is a network fault.
     pub fn add_to(self, links: &mut Links, node: u64, all: &[u64]) {
         let node = Party::Node(node);
         let all: Vec<Party> = all.iter().copied().map(Party::Node).collect();
@@ -81,7 +81,7 @@ pub struct Scenario {
     pub minority: Vec<Lasting>,
     /// Whether the first of these hits the leader. Otherwise all hit followers.
     pub hits_leader: bool,
-    /// The bandwidth of all links, which are also long.
+    /// The bandwidth limit of all links, which then also have a high latency.
     pub bits_per_second: Option<u64>,
     /// Whether the live data takes more than a third of each disk.
     pub small_disks: bool,
@@ -109,14 +109,14 @@ impl Scenario {
         self.hits_leader.then_some(leader).into_iter().chain(followers).zip(self.minority.iter().copied()).collect()
     }
 
-    /// The bandwidth of the thinnest link.
+    /// The bandwidth of the slowest link.
     pub fn thinnest(&self) -> Option<u64> {
         let rate = |fault: &Lasting| if let Lasting::ThinLinks(rate) = fault { Some(*rate) } else { None };
         self.minority.iter().filter_map(rate).chain(self.bits_per_second).min()
     }
 
-    /// Whether the disks have a size. A leader may keep its log for a member that answers but lags, while it has free space. So only
-    /// without such a member must the use of an endless disk level off.
+    /// Whether the disks are size-limited. While a leader has free space, it may retain its log for a member that
+    /// responds but lags. So usage of an unlimited disk must level off only if there is no such member.
     pub fn limits_disks(&self) -> bool {
         self.small_disks || self.minority.iter().any(|fault| !matches!(fault, Lasting::Down | Lasting::Isolated))
     }

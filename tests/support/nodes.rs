@@ -134,13 +134,13 @@ impl Nodes {
         nodes
     }
 
-    /// Stops all nodes gracefully, and starts them again with nothing of the past in memory.
+    /// Stops all nodes gracefully, and starts them again with no past revisions in memory.
     pub async fn restart(self, admin: Client) -> Self {
-        // A backup flushes. Otherwise the start would replay the log.
+        // A backup forces a flush. Otherwise the restart would replay the log.
         for endpoint in &self.endpoints {
             admin.clone().pin(endpoint).unwrap().cluster().backup().await.unwrap();
         }
-        // An HTTP listener ends only with its runtime.
+        // An HTTP listener is closed only with its runtime, so use new ports.
         let with_new_port = |line: &str| match line.starts_with("http = \"") {
             true => format!("http = \"{}\"\n", addresses()[0]),
             false => format!("{line}\n"),
@@ -150,8 +150,9 @@ impl Nodes {
         Self::start_in(self.stop_and_keep().await, configuration, access).await
     }
 
-    /// Ends the nodes at the end of a test. A graceful stop of several nodes takes seconds, since the leader finds no successor. So if
-    /// the test has a process of its own, as under nextest, their threads are left to end with that.
+    /// Ends the nodes at the end of a test. A graceful stop of several nodes takes seconds, since the leader finds no
+    /// successor. So if the test has a process of its own, as under nextest, their threads are left running until the
+    /// process exits.
     pub async fn discard(self) {
         if self.running.len() == 1 || env::var_os("NEXTEST").is_none() {
             return self.stop().await;

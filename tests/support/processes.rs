@@ -76,7 +76,7 @@ pub struct Node {
     pub toml: PathBuf,
     /// Limit of open files; `None` for the limit of the test.
     pub open_files: Option<u32>,
-    /// The program that it runs.
+    /// The binary that the node runs.
     pub binary: PathBuf,
     /// Value for `--log-level`.
     pub log_level: &'static str,
@@ -440,14 +440,14 @@ pub fn binary() -> PathBuf {
     std::env::var_os("MESHSTORE_BINARY").map_or_else(|| crate::profile_directory().join("meshstore"), Into::into)
 }
 
-/// Runs the command `meshstore`. Returns the exit code, standard output and standard error.
+/// Runs the `meshstore` CLI. Returns the exit code, standard output and standard error.
 pub fn run(arguments: &[&str]) -> (i32, String, String) {
     let output = Command::new(binary()).args(arguments).stdin(Stdio::null()).output().unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (output.status.code().unwrap_or(-1), text(&output.stdout), text(&output.stderr))
 }
 
-/// Runs the command with `--json`, and returns its output. It must succeed.
+/// Runs the CLI with `--json`, and returns its output. It must succeed.
 pub fn json(arguments: &[&str]) -> Value {
     let (code, out, error) = run(&[arguments, &["--json"]].concat());
     assert_eq!(code, 0, "{out}{error}");

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
-# Runs the parts of scripts/test, and sums them up. A part is a function `part_NAME`. It leaves three files in $results: NAME.log,
-# NAME.skipped with a line for each thing that it left out, and NAME.result with its exit code, its seconds, and the
-# seconds of processor time that it and its programs used.
+# Runs the parts of scripts/test, and summarises them. A part is a function `part_NAME`. It leaves three files in
+# $results: NAME.log, NAME.skipped with a line for each thing that it left out, and NAME.result with its exit code, its
+# seconds, and the seconds of CPU time that it and its programs used.
 
 # begin_run DIRECTORY
 begin_run() {
@@ -31,7 +31,7 @@ record() {
     read_processor_seconds
     processor_before=$processor_seconds
     : >"$results/$part.skipped"
-    # Not in a condition, where bash would ignore `set -e` in the whole part.
+    # This must not run in a condition, where bash would ignore `set -e` in the whole part.
     set +e
     (set -e; MESHSTORE_SKIPPED=$results/$part.skipped "${@:2}")
     code=$?

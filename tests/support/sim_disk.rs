@@ -214,8 +214,8 @@ impl SimDisk {
         });
     }
 
-    /// Lets the next `sync` of a file fail. As on Linux, its pages then count as clean: a later `sync` succeeds without writing
-    /// them.
+    /// Makes the next `sync` of a file fail. As on Linux, its pages then count as clean: a later `sync` succeeds
+    /// without writing them.
     pub fn fail_next_sync(&self) {
         self.inner().fail_syncs = 1;
     }

@@ -63,7 +63,7 @@ impl Pairs {
         self.0.retain(|key, _| meta.is_live(key::scope_of(key).unwrap()));
     }
 
-    /// Compares all live pairs with the accounts.
+    /// Checks the totals recorded for each scope against the live pairs.
     pub fn audit(&self, meta: &Meta) {
         let audit = Accounts.begin(&meta.encode()).unwrap();
         for (key, value) in &self.0 {
@@ -312,7 +312,7 @@ pub fn put_references(key: &Key, references: Vec<Reference>) -> Operation {
     Operation::Put { key: key.clone(), put: Put { references, ..Put::value("referrer") } }
 }
 
-/// Puts a record that lives for a while.
+/// Puts a record with a TTL.
 pub fn put_ttl(key: &Key, ttl_ms: u64, references: Vec<Reference>) -> Operation {
     Operation::Put { key: key.clone(), put: Put { ttl_ms: Some(ttl_ms), references, ..Put::value("mortal") } }
 }

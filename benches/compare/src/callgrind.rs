@@ -23,16 +23,16 @@ fn pipes(home: &Path) -> String {
     format!("--vgdb-prefix={}/pipe", home.display())
 }
 
-/// What a process has executed.
+/// The instructions that a process has executed.
 pub struct Executed {
     pub instructions: u64,
     pub elapsed: Duration,
-    /// In callgrind's format.
+    /// The profile, in callgrind's format.
     pub profile: String,
 }
 
 impl Executed {
-    /// The instructions in the function whose name ends like this, and in all that it calls.
+    /// The instructions executed by the function whose name ends with `function`, including its callees.
     pub fn within(&self, function: &str) -> u64 {
         let lines: Vec<&str> = self.profile.lines().collect();
         // A call is three lines: the callee, the number of calls, and a position followed by their cost.
@@ -41,7 +41,7 @@ impl Executed {
     }
 }
 
-/// Counts in processes that were started with [`command`].
+/// Counts the instructions of processes that were started with [`command`].
 pub struct Counter {
     home: PathBuf,
     pids: Vec<u32>,
@@ -56,7 +56,7 @@ impl Counter {
         Ok(counter)
     }
 
-    /// What each process executes during some work.
+    /// Counts the instructions that each process executes while `work` runs.
     pub async fn count(&self, work: impl Future<Output = Result<()>>) -> Result<Vec<Executed>> {
         let began = self.tell_all(&["zero"]).await?;
         work.await?;
@@ -70,7 +70,7 @@ impl Counter {
         let text = fs::read(&profile).with_context(|| format!("cannot read {}", profile.display()))?;
         let text = String::from_utf8_lossy(&text).into_owned();
         let total = text.lines().find_map(|line| line.strip_prefix("totals: ")).context("a profile has no total")?;
-        // The process stands still from the moment at which it creates the file.
+        // The process does no other work once it has created the file, so the measurement ends there.
         let elapsed = fs::metadata(&profile)?.created()?.duration_since(began)?;
         Ok(Executed { instructions: total.trim().parse()?, elapsed, profile: text })
     }

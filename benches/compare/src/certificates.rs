@@ -1,4 +1,4 @@
-//! The certificates of a benchmark with mutual TLS. meshstore's CLI makes them, also for etcd.
+//! The certificates of a benchmark with mutual TLS. meshstore's CLI generates them, including those for etcd.
 
 use std::{
     ffi::OsStr,
@@ -15,7 +15,7 @@ pub const SERVICE: &str = "bench";
 /// A directory with a CA, and certificates for three nodes on this machine, the administrator and the clients.
 pub struct Certificates(PathBuf);
 
-/// What a client needs, in PEM.
+/// A client's TLS files, in PEM.
 pub struct ClientFiles {
     pub ca: Vec<u8>,
     pub cert: Vec<u8>,
@@ -44,7 +44,7 @@ impl Certificates {
         })
     }
 
-    /// Lets the clients of a meshstore cluster write everything, and have its nodes flush.
+    /// Grants the clients of a meshstore cluster permission to write everything and to trigger flushes.
     pub fn grant_clients(&self, meshstore: &Path, endpoints: &[String]) -> Result<()> {
         for grant in [["role", "writer"], ["admin", "cluster"]] {
             let mut command = Command::new(meshstore);

@@ -9,7 +9,7 @@ const RIGHT: f64 = 20.0;
 const TOP: f64 = 56.0;
 const BOTTOM: f64 = 40.0;
 const COLOURS: [&str; 4] = ["#c0392b", "#7fb3d5", "#1f618d", "#7d6608"];
-/// Approximate number of marks on a linear axis, without the one at zero.
+/// Approximate number of tick marks on a linear axis, not counting the one at zero.
 const MARKS: u32 = 5;
 
 /// A line of the chart, with its points sorted by x.
@@ -71,7 +71,7 @@ impl Axis {
     }
 }
 
-/// Distance between the marks of a linear axis up to `high`: 1, 2 or 5 times a power of ten.
+/// Distance between the tick marks of a linear axis up to `high`: 1, 2 or 5 times a power of ten.
 fn even_step(high: f64) -> f64 {
     let rough = high / f64::from(MARKS);
     let power = 10_f64.powf(rough.log10().floor());
@@ -159,7 +159,7 @@ fn panel(svg: &mut String, from: f64, scale: Scale, says: &str, lines: &[Line], 
     }
 }
 
-/// The label of a mark.
+/// The label of a tick mark.
 fn said(value: f64) -> String {
     if value >= 1.0 || value == 0.0 { format!("{value:.0}") } else { format!("{value}") }
 }

@@ -1,4 +1,4 @@
-//! What encryption at rest costs: a plain and an encrypted cluster take [turns](crate::turns).
+//! Measures the cost of encryption at rest: an unencrypted and an encrypted cluster take [turns](crate::turns).
 
 use std::{collections::BTreeSet, fmt::Write as _, fs};
 

@@ -1,5 +1,6 @@
-//! Many engines at once. Each has a client of its own, is present, waits on its mailbox, and at every interval reports four links and
-//! sends a message to a neighbour. The latencies that it reports differ enough to be stored. The leader is killed halfway through.
+//! Runs many engines at once. Each has its own client, holds a presence, waits on its mailbox, and at every interval
+//! reports four links and sends a message to a neighbour. The reported latencies vary enough to be stored. The leader
+//! is killed halfway through.
 
 use std::{
     fs,
@@ -30,7 +31,7 @@ use crate::{
 };
 
 pub const MESH: &str = "bench";
-/// Each node has routes to the nodes that come so many places after it, in a ring.
+/// The nodes form a ring, and each has routes to the nodes this many positions ahead.
 const STRIDES: [u32; 2] = [1, 45];
 const INTERVAL: Duration = Duration::from_secs(10);
 

@@ -1,5 +1,5 @@
-//! Resources of a system: memory with many records, disk space while few keys are overwritten many times, and the time until it
-//! answers again after a restart.
+//! Measures a system's resource usage: memory with many records, disk space while a few keys are overwritten many
+//! times, and the time until it serves requests again after a restart.
 
 use std::{
     fmt::Write as _,
@@ -55,12 +55,12 @@ struct Found {
     system: Kind,
     /// Number of overwrites so far, and disk space of all nodes in MiB.
     disk_mib: Vec<(u64, f64)>,
-    /// Memory with all records, of the node that uses most.
+    /// Highest resident memory of any node, with all records loaded.
     resident_mib: f64,
     peak_mib: f64,
-    /// Disk space of all nodes with all records.
+    /// Disk space of all nodes, with all records loaded.
     filled_mib: f64,
-    /// Seconds from the start of the processes until they answer a linearizable read.
+    /// Seconds from the start of the processes until they serve a linearizable read.
     after_stop: f64,
     after_kill: f64,
 }

@@ -1,6 +1,6 @@
-//! The instructions that the nodes execute for one request, counted by valgrind's callgrind. Unlike time, they hardly depend on the
-//! machine. Its load does decide how many requests share a log entry, and so what Raft costs. Only the two stages that each request
-//! passes by itself have budgets: being served, and being applied.
+//! The instructions that the nodes execute for one request, counted by valgrind's callgrind. Unlike time, they hardly
+//! depend on the machine. However, the machine's load affects how many requests share a log entry, and therefore the
+//! cost of Raft. So only the two per-request stages have budgets: serve and apply.
 //!
 //! Requests go to the leader in waves of 64 on one connection. What the nodes execute while idle is subtracted. The kernel, cache
 //! misses and flushes are not counted: confirm a gain with `scripts/bench summary --baseline`.
@@ -31,7 +31,7 @@ const WAVE: u32 = 64;
 const WAVES: u32 = 30;
 const WARM_UP_WAVES: u32 = 4;
 const IDLE_TIME: Duration = Duration::from_secs(4);
-/// Long enough that no flush falls into a count.
+/// Long enough that no flush happens during a measurement.
 const FLUSH_AFTER_S: u64 = 3_600;
 /// The tasks of an HTTP/2 server: one for each connection, and one for each request.
 const SERVE_FUNCTIONS: [&str; 2] = [
@@ -96,11 +96,12 @@ impl Case {
 #[derive(Clone, Copy)]
 struct Count {
     leader: f64,
-    /// A part of `leader`; `None` if its functions are inlined, as in the packaged binary, or have no symbols.
+    /// The part of `leader` spent serving the request; `None` if those functions are inlined, as in the packaged
+    /// binary, or have no symbols.
     serve: Option<f64>,
-    /// Likewise.
+    /// The part of `leader` spent applying the request; `None` under the same conditions as `serve`.
     apply: Option<f64>,
-    /// The mean of both.
+    /// The mean of the two followers.
     follower: f64,
 }
 
@@ -119,7 +120,7 @@ impl Count {
     }
 }
 
-/// What the table begins with.
+/// The table's introduction and header row.
 pub fn head() -> String {
     format!(
         "Instructions per request in user space, in waves of {WAVE} requests, with {RECORDS} records. Flushes are not counted.\n\n\
@@ -127,7 +128,7 @@ pub fn head() -> String {
     )
 }
 
-/// The lines of the table.
+/// The rows of the table.
 pub async fn lines(shared: &Shared) -> Result<String> {
     let plan = Instructions { only: Vec::new(), waves: WAVES, budgets: None, profiles: None };
     let mut lines = Vec::new();

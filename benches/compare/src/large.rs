@@ -1,5 +1,5 @@
-//! Looks for calls whose cost grows faster than their job. One caller times the same calls on a node of a large size, and on one of
-//! a tenth of it.
+//! Finds calls that scale badly with the amount of data. One client times the same calls on a node with a large data
+//! set, and on a node with a tenth as much.
 
 use std::{fs, ops::Range, time::Duration};
 
@@ -21,7 +21,7 @@ use crate::{
     systems::{Kind, Setup, System, collection},
 };
 
-/// How often a short call is repeated; the table has the median.
+/// How many times a short call is repeated; the table shows the median.
 const REPEATS: u64 = 200;
 /// Size of a message, and of the text in a document.
 const CONTENT_BYTES: usize = 32;

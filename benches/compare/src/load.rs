@@ -1,4 +1,4 @@
-//! The load: closed loops of clients, the same for every system.
+//! The load generator: closed-loop clients, the same for every system.
 
 use std::{
     collections::BTreeMap,
@@ -32,9 +32,10 @@ use crate::{
 pub const BATCH: usize = 256;
 /// Puts in one transaction of [`Op::Txn8`].
 pub const TRANSACTION: usize = 8;
-/// Keys of a range: those whose numbers differ only in the last two digits.
+/// Number of keys in a range. Their numbers differ only in the last two digits.
 pub const RANGE: usize = 100;
-/// Limits of a call that fills a system: keys, and bytes of their values. etcd accepts requests of up to 2 MiB.
+/// Limits of one call while a system is filled: number of keys, and total value bytes. etcd accepts requests of up to 2
+/// MiB.
 const FILL: usize = 1_000;
 const FILL_BYTES: usize = 1 << 20;
 /// Number of clients that write while others watch.
@@ -87,9 +88,9 @@ pub enum Op {
 pub enum Data {
     /// Keys with random bytes: meshstore's state, etcd's keys, a bucket of NATS.
     Keys,
-    /// The same in a namespace.
+    /// Keys with random bytes, in a namespace.
     Namespace,
-    /// Documents as values of a namespace, or rows of a table, with no index but that of their keys.
+    /// Documents as values of a namespace, or rows of a table, indexed only by key.
     Json,
     /// Documents in a collection with indexes.
     Documents,
@@ -119,7 +120,7 @@ impl Op {
         }
     }
 
-    /// What a system is filled with for this operation.
+    /// The data that a system must be filled with for this operation.
     pub fn data(self) -> Option<Data> {
         match self {
             Self::Message => None,
@@ -153,25 +154,25 @@ pub struct Plan {
     pub run: u64,
 }
 
-/// How long the load runs before a measurement of this length.
+/// The warm-up time before a measurement of this length.
 pub fn warm_up(window: Duration) -> Duration {
     window / 5
 }
 
-/// What a load has cost, with its warm-up.
+/// The cost of a load, including its warm-up.
 pub struct Cost {
     pub elapsed: Duration,
-    /// Processor time of all nodes after the load, until they had settled: flushes, merges and compactions.
+    /// CPU time of all nodes from the end of the load until they settled: flushes, merges and compactions.
     pub background_cpu: Duration,
-    /// Includes the background work.
+    /// Resource usage, including the background work.
     pub used: Usage,
 }
 
 impl Cost {
-    /// The figures of a load of `calls` calls, in which the clients saw this rate.
+    /// The results of a load of `calls` calls, for which the clients observed the rate `unpaid_per_second`.
     pub fn rate(&self, unpaid_per_second: f64, calls: u64) -> Rate {
-        // Background work is throttled and waits for timers, so its duration says nothing. It is charged the least time in which
-        // this machine could do it.
+        // Background work is throttled and waits for timers, so its duration is meaningless. Charge the minimum time in
+        // which this machine could do it instead.
         let paid = self.elapsed + self.background_cpu.div_f64(processors() as f64);
         let us_per_call = |cpu: Duration| cpu.as_secs_f64() * 1e6 / calls.max(1) as f64;
         Rate {
@@ -186,13 +187,14 @@ impl Cost {
 /// How fast a load ran, and at what cost.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Rate {
-    /// Calls per second, with the time for the background work that they left behind; for batches, values per second.
+    /// Calls per second, including the time charged for the background work that they caused; for batches, values per
+    /// second.
     pub per_second: f64,
-    /// The same without that time: what the clients saw.
+    /// The rate that the clients observed, without the charge for background work.
     pub unpaid_per_second: f64,
-    /// Processor time of all nodes per call, with the background work.
+    /// CPU time of all nodes per call, including background work.
     pub server_cpu_us: f64,
-    /// Processor time of the load generator per call, with its watchers.
+    /// CPU time of the load generator per call, including its watchers.
     pub client_cpu_us: f64,
 }
 
@@ -290,18 +292,19 @@ pub fn key(number: u64) -> String {
     format!("bench/{number:08}")
 }
 
-/// Splits the numbers below `count` into ranges. Each is written with one call when a system is filled.
+/// Splits the numbers below `count` into ranges. When a system is filled, each range is written in one call.
 pub fn parts(count: u64, bytes_of_each: usize) -> impl Iterator<Item = Range<u64>> {
     let part = (FILL_BYTES / bytes_of_each.max(1)).clamp(1, FILL) as u64;
     (0..count).step_by(part as usize).map(move |first| first..count.min(first + part))
 }
 
-/// The value with which the key of this number is filled. Values are random, so that neither one nor many can be compressed.
+/// The initial value of the key with this number. Values are random, so they compress neither individually nor in
+/// blocks.
 pub fn value(number: u64, bytes: usize) -> Bytes {
     random_bytes(&mut record_rng(number), bytes).into()
 }
 
-/// Its seeds count down from the top, so that no record repeats what a [`Generator`] writes.
+/// The RNG for a record. Seeds count down from the maximum, so that no record repeats what a [`Generator`] writes.
 fn record_rng(number: u64) -> StdRng {
     StdRng::seed_from_u64(!number)
 }
@@ -335,7 +338,7 @@ pub async fn run(system: &System, plan: &Plan) -> Result<Measured> {
     Ok(measured)
 }
 
-/// Runs the loops of the clients. If the system stalls, no call may begin within the measured time.
+/// Runs the loops of the clients. If the system stalls, it is possible that no call begins within the measured time.
 pub async fn run_clients(system: &System, plan: &Plan) -> Result<Measured> {
     let from = Instant::now() + warm_up(plan.seconds);
     let end = from + plan.seconds;
@@ -385,7 +388,7 @@ pub async fn run_clients(system: &System, plan: &Plan) -> Result<Measured> {
     Ok(all)
 }
 
-/// Receives the changes of these watches and discards them, until the result is dropped.
+/// Receives and discards the events of these watches, until the returned set is dropped.
 pub fn drain(watches: Vec<Box<dyn Events>>) -> JoinSet<()> {
     watches.into_iter().map(|mut events| async move { while let Ok(Some(_)) = events.next().await {} }).collect()
 }

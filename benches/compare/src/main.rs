@@ -118,7 +118,7 @@ impl Shared {
         Ok(tempfile::Builder::new().prefix("meshstore-bench-").tempdir_in(&self.data)?)
     }
 
-    /// The machine, and the versions of these systems as their programs tell them.
+    /// Describes the machine, and the versions that these systems' binaries report.
     fn environment(&self, kinds: &[Kind]) -> Result<String> {
         let programs: BTreeSet<PathBuf> = kinds.iter().map(|kind| kind.program(self)).collect();
         let versions = programs.iter().map(|program| processes::version(program)).collect::<Result<Vec<_>>>()?;
@@ -246,7 +246,7 @@ async fn system(shared: &Shared, speed: &Speed, kind: Kind, value_bytes: usize, 
     }
     system.settle().await?;
     tokio::time::sleep(Duration::from_secs(speed.rest)).await;
-    // `scripts/flame` takes this line for the beginning of the load.
+    // `scripts/flame` uses this line to detect the start of the load.
     eprintln!("round {}: {kind}, values of {value_bytes} bytes", round + 1);
     let mut rows = Vec::new();
     for op in ops {

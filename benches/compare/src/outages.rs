@@ -1,6 +1,8 @@
-//! Running engines while their store is killed, cut off from them, or saturated with writes; and the latency of a request.
+//! Measures running engines while their store is killed, partitioned from them, or saturated with writes. Also measures
+//! request latency.
 //!
-//! Each engine has a client of its own, four links and a service, and some follow the graph. The faults come from `meshstore dev`.
+//! Each engine has its own client, four links and a service, and some follow the graph. `meshstore dev` injects the
+//! faults.
 
 use std::{
     fs,
@@ -37,7 +39,7 @@ use crate::{
 const RECOVERY_TARGET: Duration = Duration::from_secs(30);
 const REQUEST_TARGET: f64 = 5.0;
 const PATIENCE: Duration = Duration::from_secs(180);
-/// One in so many engines has a cache file, and so a copy of the graph and the services.
+/// One in this many engines has a cache file, and therefore a copy of the graph and the services.
 const ENGINES_PER_CACHE: usize = 100;
 const START_INTERVAL: Duration = Duration::from_millis(10);
 const LATENCY_SAMPLES: usize = 2_000;
@@ -67,7 +69,7 @@ pub struct Outages {
     only: Vec<Phase>,
 }
 
-/// A line of the results.
+/// A row of the results table.
 struct Finding {
     what: String,
     measured: String,
@@ -148,7 +150,7 @@ impl Mesh {
         self.wait_until_all_are_present().await
     }
 
-    /// Waits until the store and the engines agree on that. Fails if an engine has ended.
+    /// Waits until every engine is connected and the store lists it as present. Fails if an engine has exited.
     async fn wait_until_all_are_present(&mut self) -> Result<()> {
         let began = Instant::now();
         loop {
@@ -173,7 +175,7 @@ impl Mesh {
         Ok(before.iter().filter(|token| !now.contains(token)).count())
     }
 
-    /// Puts and requests take turns, so that both meet the same noise.
+    /// Puts and requests alternate, so that noise affects both equally.
     async fn requests(&self) -> Result<Finding> {
         let payload = load::value(0, 256);
         let mut puts = Vec::new();
@@ -220,7 +222,8 @@ impl Mesh {
         let before = self.tokens().await?;
         let written_bytes = Arc::new(AtomicU64::new(0));
         let failures = Arc::new(AtomicU64::new(0));
-        // The writers are another program: on the engines' threads, they would delay the renewals before those are sent.
+        // The writers stand for another program, so they get their own runtime. On the engines' threads, they would
+        // delay lease renewals before those are even sent.
         let runtime = Runtime::new()?;
         let entered = runtime.enter();
         let mut writers = JoinSet::new();

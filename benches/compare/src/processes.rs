@@ -1,4 +1,4 @@
-//! Starts and stops the processes of a system, and measures their use of processor time, memory and disk.
+//! Starts and stops the processes of a system, and measures their use of CPU time, memory and disk.
 
 use std::{
     fs, mem,
@@ -22,22 +22,22 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Resources that a system has used since its start, or between two measurements.
 pub struct Usage {
-    /// Processor time of all nodes.
+    /// CPU time of all nodes.
     pub server_cpu: Duration,
-    /// Processor time of this process, which generates the load.
+    /// CPU time of this process, which generates the load.
     pub client_cpu: Duration,
     /// Number of log syncs of all nodes.
     pub syncs: u64,
-    /// Peak memory so far, of the node with the highest peak.
+    /// Highest peak memory of any node so far.
     pub peak_bytes: u64,
-    /// Memory now, of the node that uses most.
+    /// Highest current resident memory of any node.
     pub resident_bytes: u64,
-    /// Disk space now, of all nodes together.
+    /// Current disk usage of all nodes together.
     pub disk_bytes: u64,
 }
 
 impl Usage {
-    /// The processor time and syncs since `before`. Memory and disk space stay absolute.
+    /// The CPU time and syncs since `before`. Memory and disk space stay absolute.
     pub fn since(self, before: &Self) -> Self {
         Self {
             server_cpu: self.server_cpu.saturating_sub(before.server_cpu),
@@ -48,12 +48,12 @@ impl Usage {
     }
 }
 
-/// Bytes in MiB.
+/// Converts bytes to MiB.
 pub fn mib(bytes: u64) -> f64 {
     bytes as f64 / f64::from(1 << 20)
 }
 
-/// Number of processors of this machine.
+/// Number of CPUs of this machine.
 pub fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
@@ -195,7 +195,7 @@ fn spawn(home: &Path, name: &str, command: &mut Command) -> Result<Child> {
     command.spawn().with_context(|| format!("cannot run {program}"))
 }
 
-/// Lets this process, and those that it starts, open as many files and sockets as the system allows.
+/// Raises the open file limit of this process and its children to the maximum that the system allows.
 pub fn allow_most_files() -> Result<()> {
     let files = getrlimit(Resource::Nofile);
     Ok(setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?)
@@ -209,7 +209,8 @@ pub fn version(program: &Path) -> Result<String> {
     Ok(text.lines().next().with_context(|| format!("{} tells no version", program.display()))?.to_owned())
 }
 
-/// A free port, claimed as `meshstore dev` does: by a UDP socket with the same number, until this process ends.
+/// A free port, reserved until this process exits. As in `meshstore dev`, the reservation is a UDP socket on the same
+/// port number.
 pub fn free_port() -> Result<u16> {
     for port in 10_000..20_000 {
         let address = (Ipv4Addr::LOCALHOST, port);
@@ -223,7 +224,7 @@ pub fn free_port() -> Result<u16> {
     bail!("no port from 10000 to 19999 is free on 127.0.0.1")
 }
 
-/// Gets a page by HTTP, with its status line and headers.
+/// Fetches a page over HTTP, including its status line and headers.
 pub async fn page(address: &str, path: &str) -> Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;

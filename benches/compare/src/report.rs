@@ -12,7 +12,7 @@ use crate::{
     systems::Kind,
 };
 
-/// How rates and processor times are measured.
+/// Describes how rates and CPU times are measured.
 pub const METHOD: &str = "Each measurement begins once the nodes have settled: nothing is left to flush or compact, and they are idle. \
     It lasts until they have settled again. Server CPU time includes this background work, and throughput is reduced by the time \
     that it would take on all cores. meshstore's `flush_after_s` is lowered to just outlast a load of less than 30 s. \
@@ -81,12 +81,12 @@ pub fn median(figures: impl IntoIterator<Item = f64>) -> Option<f64> {
     figures.get(figures.len() / 2).copied()
 }
 
-/// The least and the greatest.
+/// The minimum and the maximum.
 pub fn spread(figures: impl IntoIterator<Item = f64>) -> (f64, f64) {
     figures.into_iter().fold((f64::INFINITY, 0.0), |(least, most), figure| (least.min(figure), most.max(figure)))
 }
 
-/// The median of some rounds, and as text with its unit and their spread.
+/// The median over several rounds, both as a number and as text with its unit and spread.
 pub struct Figure {
     pub median: f64,
     pub text: String,
@@ -218,7 +218,7 @@ pub fn command() -> String {
     format!("scripts/bench {}", rest.join(" ")).trim_end().to_owned()
 }
 
-/// Processors and kernel of this machine.
+/// Describes this machine's CPUs and kernel.
 pub fn machine() -> String {
     let cpu = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model =

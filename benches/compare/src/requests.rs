@@ -14,7 +14,7 @@ use crate::{
 
 const VALUE_BYTES: usize = 256;
 
-/// What the table begins with.
+/// The table's introduction and header row.
 pub fn head() -> String {
     format!(
         "Each cell has meshstore's figure, that of the other system, and their ratio. {} meshstore's `flush_after_s` just \
@@ -25,7 +25,7 @@ pub fn head() -> String {
     )
 }
 
-/// A request, and the systems that get it.
+/// A request type, and the systems that it is measured on.
 pub struct Row {
     op: Op,
     ours: &'static [Kind],
@@ -35,7 +35,7 @@ pub struct Row {
 }
 
 impl Row {
-    /// By the Rust client, plain gRPC and etcd's API.
+    /// Compares etcd with meshstore, called through the Rust client, plain gRPC and the etcd API.
     pub fn against_etcd(op: Op) -> Self {
         Self {
             op,
@@ -62,16 +62,16 @@ pub struct Comparison<'a> {
     pub keys: u64,
     /// Number of turns of each system.
     pub rounds: u32,
-    /// If empty, those of the row.
+    /// The client counts to measure; if empty, the row's defaults.
     pub clients: &'a [u32],
-    /// Another binary of meshstore, which takes the place of the peer.
+    /// Another meshstore binary to compare with, instead of the peer.
     pub baseline: Option<&'a PathBuf>,
 }
 
 struct Cluster {
     kind: Kind,
     system: System,
-    /// After `system`, so that the nodes are killed before their files are deleted.
+    /// Declared after `system`, so that the nodes are killed before their files are deleted.
     _home: TempDir,
 }
 

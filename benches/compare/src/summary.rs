@@ -23,7 +23,8 @@ use crate::{
 };
 
 const VALUE_BYTES: usize = 256;
-/// Text of the documents that are scanned and counted. With their other fields they have about 110 bytes.
+/// Size of the text in the documents that are scanned and counted. With its other fields, a document has about 110
+/// bytes.
 const SHORT_TEXT_BYTES: usize = 32;
 /// The usual number of records.
 const RECORDS: u64 = 100_000;
@@ -104,7 +105,7 @@ impl Topic {
         report::argument_name(&self)
     }
 
-    /// `None` for the rows that are not measured in short turns.
+    /// The request comparison for this row; `None` for rows that are not measured in short turns.
     fn requests(self) -> Option<requests::Row> {
         Some(match self {
             Self::Put => requests::Row::against_etcd(Op::Put),
@@ -118,7 +119,7 @@ impl Topic {
         })
     }
 
-    /// The other systems that it runs.
+    /// The other systems that this row runs.
     fn peers(self, plan: &Summary) -> Vec<Kind> {
         match (self, self.requests()) {
             (_, Some(row)) if plan.baseline.is_none() => vec![row.peer],
@@ -128,7 +129,7 @@ impl Topic {
         }
     }
 
-    /// The beginning of the section that it is in.
+    /// The header of the section that contains this row.
     fn section(self, plan: &Summary) -> String {
         match self {
             _ if self.requests().is_some() => format!("## Requests\n\n{}", requests::head()),
@@ -167,7 +168,7 @@ pub async fn run(shared: &Shared, plan: &Summary) -> Result<()> {
             table.print(&format!("\n{section}"))?;
         }
         eprintln!("{}", topic.name());
-        // One failure must not cost the other rows of a long run.
+        // One failure must not lose the other rows of a long run.
         if let Err(error) = table.measure(topic).await {
             eprintln!("{}: {error:#}", topic.name());
             table.line(Line { case: "failed".into(), ..Line::default() })?;
@@ -181,7 +182,7 @@ pub async fn run(shared: &Shared, plan: &Summary) -> Result<()> {
     Ok(())
 }
 
-/// The table while it is measured.
+/// The result table, filled in as the measurements finish.
 struct Table<'a> {
     shared: &'a Shared,
     plan: &'a Summary,
@@ -200,13 +201,13 @@ struct Cluster {
     records: u64,
     value_bytes: usize,
     system: System,
-    /// After `system`, so that the nodes are killed before their files are deleted.
+    /// Declared after `system`, so that the nodes are killed before their files are deleted.
     _home: TempDir,
 }
 
 struct Import {
     rate: Rate,
-    /// Of one node, without its reserve.
+    /// Disk usage of one node, excluding its reserve.
     disk_mib: f64,
 }
 
@@ -328,11 +329,11 @@ impl Table<'_> {
         Ok(())
     }
 
-    /// One node and one round, since filling three nodes even once would take a third of the whole run.
+    /// Uses one node and one round, since filling three nodes even once would take a third of the whole run.
     async fn memory(&mut self) -> Result<()> {
         let cluster = self.cluster(Kind::Stream, 1, Op::Lookup, 10 * MILLION).await?;
         let filled = cluster.system.usage().await?;
-        // The reads fill the caches.
+        // The reads warm the caches.
         self.once(&cluster, Op::Lookup, CLIENTS, 0).await?;
         let read = cluster.system.usage().await?;
         self.line(Line {
@@ -390,7 +391,7 @@ impl Table<'_> {
         Setup::for_window(Duration::from_secs(self.plan.seconds))
     }
 
-    /// Measures the clusters in turns. Returns the rounds of each.
+    /// Measures the clusters in turns. Returns each cluster's results per round.
     async fn rounds(&mut self, clusters: &[Cluster], op: Op, clients: u32) -> Result<Vec<Vec<Row>>> {
         let mut all = vec![Vec::new(); clusters.len()];
         for round in 0..self.plan.rounds {
@@ -401,7 +402,7 @@ impl Table<'_> {
         Ok(all)
     }
 
-    /// Errors: also if a single call has failed, since the table has no column in which that would show.
+    /// Runs one measurement. Errors: even a single failed call, since the table has no column for failures.
     async fn once(&mut self, cluster: &Cluster, op: Op, clients: u32, round: u32) -> Result<Row> {
         let is_read = matches!(op, Op::Get | Op::Lookup | Op::Find | Op::Scan | Op::Count);
         let seconds = Duration::from_secs(self.plan.seconds) / if is_read { 2 } else { 1 };
@@ -442,7 +443,7 @@ impl Table<'_> {
 struct Line {
     case: String,
     figure: Option<Figure>,
-    /// What the figure is compared with, after its name.
+    /// The name and figure of the reference that `figure` is compared with.
     reference: Option<(String, Figure)>,
     notes: String,
 }
@@ -458,7 +459,7 @@ impl Line {
         }
     }
 
-    /// Compares the processor time of the servers.
+    /// Compares the CPU time of the servers.
     fn of_costs(case: String, ours: &[Rate], other_name: String, other: &[Rate]) -> Self {
         let note = |rates: &[Rate]| {
             format!("{:.0}/s, load {:.0} µs", per_second(rates).median, middle(rates, |rate| rate.client_cpu_us))

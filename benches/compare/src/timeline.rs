@@ -55,11 +55,11 @@ struct Sample {
     put_p50_ms: f64,
     put_p99_ms: f64,
     get_p99_ms: f64,
-    /// Memory of the node that uses most.
+    /// Highest resident memory of any node.
     resident_mib: f64,
     /// Disk space of all nodes.
     disk_mib: f64,
-    /// Whether a backup was being made.
+    /// Whether a backup was in progress.
     backup: bool,
 }
 

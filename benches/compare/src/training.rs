@@ -19,7 +19,7 @@ const VALUE_BYTES: usize = 256;
 const CLIENTS: u32 = 64;
 /// How long each load runs.
 const DURATION: Duration = Duration::from_secs(1);
-/// Short, so that the profile has flushes and compactions.
+/// Short, so that the profile covers flushes and compactions.
 const FLUSH_AFTER_S: u64 = 5;
 
 pub async fn run(shared: &Shared) -> Result<()> {
@@ -54,14 +54,14 @@ async fn train(shared: &Shared, kind: Kind, setup: Setup, ops: &[Op]) -> Result<
         ensure!(measured.errors == 0, "{kind}, {op}: {} requests have failed", measured.errors);
     }
     if kind == Kind::Stream {
-        // This reads a backup from each node, so that the profile has backups too.
+        // This reads a backup from each node, so that the profile covers backups too.
         system.meshstore()?.flush().await?;
     }
     system.stop().await;
     Ok(())
 }
 
-/// Few clients for requests that take long.
+/// The number of clients for an operation; slow operations get few.
 fn concurrency(op: Op) -> u32 {
     if matches!(op, Op::Batch | Op::Count | Op::Scan) { 2 } else { CLIENTS }
 }

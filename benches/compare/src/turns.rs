@@ -1,8 +1,8 @@
 //! Compares running systems in short, shuffled turns. The speed of a machine changes from second to second by more than most
 //! differences that matter, but it changes for all systems alike.
 //!
-//! Flushes, merges and heartbeats go on while another system has its turn. A system is charged the least time in which the machine
-//! could do that work, and the system whose turn it was is credited the same.
+//! Flushes, merges and heartbeats continue while another system has its turn. A system is charged the minimum time in
+//! which the machine could do that work, and the system whose turn it was is credited the same.
 
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ pub struct Load {
     pub rounds: u32,
 }
 
-/// What a system has done and used in some rounds.
+/// A system's work and resource usage over several rounds.
 #[derive(Clone)]
 pub struct Sample {
     calls: u64,
@@ -124,13 +124,13 @@ impl Samples {
         self.batches[round as usize % BATCHES].add(turn)
     }
 
-    /// Background work comes in lumps, and is caused by all turns alike, so all batches share it.
+    /// Background work comes in bursts, and is caused equally by all turns, so its cost is spread over all batches.
     fn charge_background(&mut self, cpu: Duration) {
         self.total.charge_background(cpu);
         self.batches.iter_mut().for_each(|batch| batch.charge_background(cpu / BATCHES as u32));
     }
 
-    /// One figure of this system and of another that took turns with it, and their ratio with its error.
+    /// Formats one metric for this system and for another that took turns with it, plus their ratio and its error.
     pub fn compare(&self, other: &Self, figure: fn(&Sample) -> f64, decimals: usize) -> String {
         let ratios: Vec<f64> = self.batches.iter().zip(&other.batches).map(|(a, b)| figure(a) / figure(b)).collect();
         let count = ratios.len() as f64;
@@ -145,13 +145,13 @@ impl Samples {
 
 /// The measurements of one system under a load.
 pub struct Measured {
-    /// With each client making its next request at once.
+    /// Samples with each client sending its next request immediately.
     pub saturated: Samples,
-    /// At the same offered load as the other systems.
+    /// Samples at the same offered load as the other systems.
     pub paced: Samples,
 }
 
-/// A little more than the time in which so many systems take their turns.
+/// A slight overestimate of the time that `systems` systems need for their turns.
 pub fn duration(systems: usize, rounds: u32) -> Duration {
     (TURN * (WARM_UP_ROUNDS + whole_batches(rounds))).mul_f64(systems as f64 * 1.1)
 }
@@ -184,7 +184,7 @@ pub async fn measure(systems: &[&System], load: Load) -> Result<Vec<Measured>> {
     Ok(saturated.into_iter().zip(paced).map(|(saturated, paced)| Measured { saturated, paced }).collect())
 }
 
-/// `interval` is the time between the requests of each client; `None`: none.
+/// `interval` is the time between the requests of each client; with `None`, clients send requests back to back.
 async fn take_turns(contenders: &mut [Contender<'_>], load: Load, interval: Option<Duration>) -> Result<Vec<Samples>> {
     let server_cpu = |contenders: &[Contender<'_>]| -> Result<Vec<Duration>> {
         contenders.iter().map(|contender| contender.system.cpu()).collect()
@@ -261,7 +261,8 @@ impl<'s> Contender<'s> {
 impl Caller {
     async fn run(mut self, op: Op, mut due: Instant, end: Instant, interval: Option<Duration>) -> Result<Self> {
         while due < end {
-            // A request that is late because of the one before counts from when it was due. A late timer is not the system's fault.
+            // A request that is delayed by the previous one is timed from when it was due. A late timer is not the
+            // system's fault, so it is not counted.
             let mut began = due;
             if due > Instant::now() {
                 sleep_until(due).await;

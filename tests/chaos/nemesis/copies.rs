@@ -1,14 +1,15 @@
-//! Copies of a node's directory, started while the original runs, as somebody might do to look into them.
+//! Copies of a node's directory, started while the original runs, as somebody might do to inspect them.
 //!
-//! Only the original may keep running: the copy must stop and say why. The copy is made and started in one step, and only next to
-//! an original that answers. A copy that starts while its original is down would take its place, as `docs/guides/recovery.md` explains.
+//! Only the original may keep running: the copy must stop and say why. The copy is made and started in one step, and
+//! only while the original responds. A copy that starts while its original is down would take its place, as
+//! `docs/guides/recovery.md` explains.
 
 use std::{fs, time::Duration};
 
 use super::World;
 use crate::chaos::cluster::within;
 
-/// Time limit for the original to answer, and for the copy to stop.
+/// Time limit for the original to respond, and for the copy to stop.
 const LIMIT: Duration = Duration::from_secs(20);
 
 pub async fn inject(world: &mut World) -> String {

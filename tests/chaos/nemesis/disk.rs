@@ -1,4 +1,4 @@
-//! Disks that lose data, fail, lie, fill up, or return other bytes.
+//! Disks that lose data, fail, lie, fill up, or return corrupted bytes.
 //!
 //! A node whose disk fails stops with the reason, and is restarted once the disk works again. A node whose disk is full keeps
 //! running. A node whose files were damaged either refuses to start and names the file, or starts and then holds the same data as
@@ -39,8 +39,8 @@ pub async fn inject(nemesis: Nemesis, world: &mut World) -> String {
             tokio::time::sleep(Duration::from_millis(500)).await;
             // A kill loses nothing, since the kernel still has the data that the node believes to be synced.
             world.cluster.kill(&[id]);
-            // Really syncs the data. Otherwise a later power cut would lose what the node acknowledged, which would not be its
-            // fault.
+            // Syncs the data for real. Otherwise a later power cut would lose what the node acknowledged, through no
+            // fault of the node.
             must("sync", &["-f", world.cluster.node(id).data.to_str().unwrap()]);
             format!("syncs of node {id} do nothing, kill")
         }
@@ -131,7 +131,7 @@ async fn damaged(world: &mut World, id: u64, kind: Kind) -> String {
             format!("{done} of node {id}: stopped")
         }
         None => {
-            // The node runs with the damaged copy, so that one is complete enough, and the original is not needed.
+            // The node runs on the damaged copy, so the copy is complete enough and the original is not needed.
             world.aside.retain(|(node_id, aside, _)| *node_id != id || fs::remove_dir_all(aside).is_err());
             format!("{done} of node {id}: it starts")
         }
@@ -161,7 +161,7 @@ async fn others_are_caught_up(world: &World, id: u64) -> bool {
     whole.await.is_some()
 }
 
-/// Starts a node that may refuse. Returns its last message if it does, `None` if it runs.
+/// Starts a node that may refuse to start. Returns its last message if it refuses, `None` if it runs.
 async fn start_damaged(world: &mut World, id: u64) -> Option<String> {
     let node = world.cluster.node(id);
     node.start();
@@ -180,14 +180,15 @@ async fn wiped(world: &mut World, id: u64) -> String {
         return format!("kill node {id} before it has files");
     }
     set_aside(world, id, false);
-    // A founder asks the nodes of its configuration. If one of them was replaced, another node answers at its address.
+    // A founding member contacts the nodes in its configuration. If one of them was replaced, a different node responds
+    // at that address.
     let is_explained =
         |message: &str| message.contains("was wiped or replaced") || message.contains("correct the addresses in");
     match start_damaged(world, id).await {
         Some(message) if is_explained(&message) => {}
         Some(message) => world.violations.push(format!("wiped node {id} stopped, but said: {message}")),
         None => {
-            // Without a quorum nobody can tell the node that it was wiped; with one, it must not serve under its old id.
+            // Without a quorum, the node cannot learn that it was wiped; with one, it must not serve under its old id.
             let alone = world.cluster.nodes.iter().filter(|node| node.id != id && node.serves()).count();
             if alone > world.cluster.nodes.len() / 2 && world.cluster.node(id).is_ready().await {
                 world.violations.push(format!("wiped node {id} serves under its old id"));
@@ -205,7 +206,8 @@ pub async fn heal(world: &mut World) {
     }
     for id in std::mem::take(&mut world.broken) {
         let node = world.cluster.node(id);
-        // After an I/O error, only reopening a file shows what is on the disk. So the node must end before the remount.
+        // After an I/O error, only reopening a file shows what is on the disk. So the node must exit before the
+        // remount.
         if node.runs() && node.exit(Duration::from_millis(1_500)).await.is_none() {
             node.kill();
         }

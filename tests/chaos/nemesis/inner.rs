@@ -1,4 +1,5 @@
-//! The faults that `meshstore dev` makes inside a node: slow, hung and small disks, late apply, wrong clocks, lost responses.
+//! The faults that `meshstore dev` injects inside a node: slow, hung and small disks, delayed apply, wrong clocks, lost
+//! responses.
 
 use std::time::Duration;
 

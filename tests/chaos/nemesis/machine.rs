@@ -1,4 +1,4 @@
-//! CPUs that other programs keep busy.
+//! CPU contention from other programs.
 
 use super::World;
 

@@ -1,4 +1,4 @@
-//! Members that are replaced. A removed node never comes back: a new node with a new id takes over its disk and addresses, and
+//! Member replacement. A removed node never comes back: a new node with a new id takes over its disk and addresses, and
 //! joins.
 //!
 //! During other faults a change may be refused, or its outcome unknown. Then `heal` completes it: a node that was to be removed
@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::{Nemesis, World};
 use crate::chaos::cluster::{LIMIT, within};
 
-/// Time limit of a change while other faults last.
+/// Deadline of a membership change while other faults are active.
 const DEADLINE: Duration = Duration::from_secs(5);
 /// How long a removed node has to notice it and stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -41,10 +41,10 @@ async fn transfer(world: &World) -> String {
     }
 }
 
-/// Starts a new node in the place of a removed one. Returns its id.
+/// Starts a new node to replace a removed one. Returns its id.
 async fn replace(world: &mut World, id: u64) -> u64 {
     let node = world.cluster.node(id);
-    // The node stops by itself, unless it is cut off from all nodes that could tell it.
+    // The node stops by itself, unless it is cut off from all nodes that could notify it.
     if node.runs() && node.exit(STOP_TIMEOUT).await.is_none() {
         node.kill();
     }
@@ -68,7 +68,7 @@ pub async fn heal(world: &mut World) {
             let is_member =
                 members.members.iter().filter_map(|known| known.member.as_ref()).any(|known| known.node_id == id);
             if is_member {
-                // This may be refused until the other nodes are ready; then it is repeated.
+                // This may be refused until the other nodes are ready; then it is retried.
                 drop(client.cluster().remove(id).await);
             }
             (!is_member).then_some(())

@@ -1,4 +1,5 @@
-//! The faults that are injected into a cluster. Each has a name, may need something of the machine, and can be healed.
+//! The faults that are injected into a cluster. Each has a name, may have requirements for the machine, and can be
+//! healed.
 //!
 //! There is a file for each family: `processes`, `network`, `disk`, `copies`, `inner`, `machine`, `members`. To add a fault, write a
 //! variant, a line in [`ALL`], and an arm in [`Nemesis::inject`]. The `heal` of its family undoes it, and must be harmless if
@@ -75,25 +76,25 @@ pub enum Nemesis {
     ClockYear,
 }
 
-/// What a fault needs of the machine.
+/// What a fault requires of the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Needs {
     Nothing,
     /// The faults of `meshstore dev`.
     Inner,
-    /// Real packets where that is possible, and else the links of `meshstore dev`.
+    /// Faults on real packets where possible, otherwise the link faults of `meshstore dev`.
     Links,
     Network,
     Volumes,
     Tracing,
     Groups,
-    /// Another build of the program.
+    /// Another build of the binary.
     Binary,
 }
 
 use Nemesis::*;
 
-/// All faults: name, need, and description.
+/// All faults: name, requirement, and description.
 pub const ALL: &[(Nemesis, &str, Needs, &str)] = &[
     (KillOne, "kill", Needs::Nothing, "SIGKILL of one node"),
     (KillLeader, "kill-leader", Needs::Nothing, "SIGKILL of the leader"),
@@ -144,7 +145,8 @@ pub const ALL: &[(Nemesis, &str, Needs, &str)] = &[
     (ClockYear, "clock-year", Needs::Inner, "the leader's clock is a year ahead"),
 ];
 
-/// The faults of the liveness phase. A seed chooses among them only in runs with that phase, so that it keeps its schedule in others.
+/// The faults of the liveness phase. They are chosen only in runs with that phase, so that they do not affect a seed's
+/// schedule in other runs.
 pub const LASTING: [Nemesis; 5] = [Throttle, LargePackets, HungDisk, SmallDisk, ClockYear];
 
 /// The cluster with the state of its faults.
@@ -161,7 +163,7 @@ pub struct World {
     broken: BTreeSet<u64>,
     /// Nodes that are to be removed; the outcome may be unknown.
     leaving: BTreeSet<u64>,
-    /// The cuts and limits of the network.
+    /// The network's partitions and link limits.
     pub links: Links,
 }
 
@@ -181,7 +183,7 @@ impl World {
         }
     }
 
-    /// Whether the directory of a node was moved aside. Its place may be empty, or hold a damaged copy.
+    /// Whether the directory of a node was moved aside. The original path may be empty, or hold a damaged copy.
     fn is_aside(&self, id: u64) -> bool {
         self.aside.iter().any(|(node_id, ..)| *node_id == id)
     }
@@ -218,7 +220,7 @@ impl World {
         self.some((self.cluster.nodes.len() - 1) / 2)
     }
 
-    /// Records a violation for each node that ended by itself without a fault that allows it.
+    /// Records a violation for each node that exited on its own, unless a fault allows that.
     pub fn watch(&mut self) {
         for node in &mut self.cluster.nodes {
             if node.has_ended() && !node.may_end && !self.leaving.contains(&node.id) {
@@ -238,7 +240,7 @@ impl World {
         members::heal(self).await;
         let ready = loop {
             let ready = self.cluster.start_all().await;
-            // A node may end only now because of an earlier fault that allows it; then it is started once more.
+            // An earlier fault may make a node exit only now; in that case it is started once more.
             let mut ended = self.cluster.nodes.iter().filter(|node| !node.runs()).peekable();
             if ended.peek().is_none() || ended.any(|node| !node.may_end) {
                 break ready;
@@ -268,7 +270,7 @@ impl Nemesis {
         self.row().2
     }
 
-    /// Why this fault is not possible here; `None` if it is.
+    /// Why this fault cannot be injected on this machine; `None` if it can.
     pub fn missing(self, other_binary: bool) -> Option<String> {
         match self.needs() {
             Needs::Nothing => None,

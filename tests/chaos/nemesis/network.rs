@@ -1,5 +1,5 @@
-//! Partitions and bad links between nodes. Clients still reach every node, except where a fault cuts them off. So they also ask
-//! an isolated leader, which must not return stale data.
+//! Partitions and bad links between nodes. Clients still reach every node, except where a fault cuts them off. So they
+//! also send requests to an isolated leader, which must not return stale data.
 
 use std::time::Duration;
 
@@ -74,7 +74,7 @@ fn parties(ids: &[u64]) -> Vec<Party> {
     ids.iter().copied().map(Party::Node).collect()
 }
 
-/// Gives the links their faults in the switch, or without one inside the nodes.
+/// Applies the link faults in the switch or, if there is no switch, inside the nodes.
 pub fn apply_link_faults(world: &mut World) {
     let nodes = &mut world.cluster.nodes;
     let Some(network) = &world.cluster.network else {
@@ -89,7 +89,7 @@ pub fn apply_link_faults(world: &mut World) {
     for node in nodes.iter() {
         for (other, port) in others.clone() {
             let link = world.links.link(node.id, other);
-            // A sound link keeps what another fault has done to its packets.
+            // A link without a fault here keeps the rules that another fault has set.
             if link != meshstore_dev::Link::default() {
                 let meshstore_dev::Link { delay, bits_per_second, max_packet_bytes, .. } = link;
                 let rules = Link { delay, bits_per_second, max_packet_bytes, ..Link::default() };

@@ -89,7 +89,7 @@ async fn roll(world: &mut World, upgrade: bool) -> String {
         }
         let node = world.cluster.node(id);
         if let (true, Some(binary)) = (upgrade, &other_binary) {
-            // The next upgrade changes back.
+            // The next upgrade switches back to the other binary.
             node.binary =
                 if node.binary == *binary { meshstore_test_support::processes::binary() } else { binary.clone() };
         }

@@ -5,7 +5,8 @@ use rand::{Rng, rngs::StdRng};
 
 const ETHERNET: usize = 14;
 
-/// Whether the frame carries IPv4. Other frames, such as ARP, are needed to find addresses, and are never disturbed.
+/// Whether the frame carries IPv4. Other frames, such as ARP, are needed to find addresses, and are never tampered
+/// with.
 pub fn is_ipv4(frame: &[u8]) -> bool {
     frame.get(12..14) == Some(&[8, 0])
 }

@@ -23,7 +23,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// Why this is not possible here; `None` if it is.
+    /// Why network namespaces are unavailable on this machine; `None` if they are available.
     pub fn missing() -> Option<String> {
         let device = std::path::Path::new("/dev/net/tun").exists();
         let device = (!device).then(|| "needs /dev/net/tun".to_owned());

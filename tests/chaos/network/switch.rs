@@ -33,7 +33,7 @@ pub struct Link {
     /// Probability that one bit changes while the checksum stays valid.
     pub damage: f64,
     pub bits_per_second: Option<u64>,
-    /// Larger IP packets are dropped, and no ICMP message says so.
+    /// Larger IP packets are dropped silently, without an ICMP message.
     pub max_packet_bytes: Option<u64>,
 }
 
@@ -44,7 +44,7 @@ const MAX_QUEUE: Duration = Duration::from_millis(100);
 const ETHERNET_HEADER_BYTES: usize = 14;
 
 struct Shared {
-    /// When each throttled link has sent its queue.
+    /// When each throttled link will have drained its queue.
     busy_until: BTreeMap<(usize, usize), Instant>,
     links: BTreeMap<(usize, usize), Link>,
     rng: StdRng,

@@ -19,17 +19,17 @@ const NAME: &str = "soak";
 const LIVE_BYTES: usize = 768 << 20;
 const VALUE_BYTES: usize = 32 << 10;
 const KEYS: usize = LIVE_BYTES / VALUE_BYTES;
-/// Each has its own keys.
+/// Number of writers. Each has its own keys.
 const WRITERS: usize = 8;
 /// The time between the rounds of each client. The writers together overwrite 1.25 MiB per second.
 const ROUND: Duration = Duration::from_millis(200);
 const DOCUMENTS: u64 = 1_000;
-/// More than any compressor of a node looks back.
+/// Larger than the window of any compressor that a node uses.
 const NOISE_BYTES: usize = 16 << 20;
 
 pub struct MixedLoad {
     client: Client,
-    /// Values are slices of this.
+    /// Random bytes from which the values are sliced.
     noise: Vec<u8>,
     /// For each key, where its value begins in the noise; `None` while it is being written.
     offsets: Vec<Cell<Option<usize>>>,
@@ -111,7 +111,7 @@ impl MixedLoad {
     }
 
     async fn pass_messages(&self) -> Result<()> {
-        // Longer than any call, so that no claim ends during a failover.
+        // Longer than any call, so that no claim expires during a failover.
         let mailbox = self.client.mailbox(NAME).with_claim_time(Duration::from_mins(2));
         let mut rounds = rounds();
         loop {

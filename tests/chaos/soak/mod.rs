@@ -1,7 +1,8 @@
 //! A long run on small machines: three nodes with default settings, each with 256 MiB of memory and a disk of 2 GiB.
 //!
-//! A mixed [`load`] runs throughout, and each kind of lasting fault gets an equal share of the time, in which the liveness phase is
-//! repeated. The kernel enforces both limits, so memory or files that keep growing end in a killed node or a refused write.
+//! A mixed [`load`] runs throughout, and each kind of permanent fault gets an equal share of the time, in which the
+//! liveness phase is repeated. The kernel enforces both limits, so memory or files that keep growing end in a killed
+//! node or a refused write.
 
 mod load;
 mod timeline;
@@ -50,7 +51,7 @@ fn episodes() -> [(&'static str, Scenario); 10] {
     ]
 }
 
-/// Writes a table and a plot to `out`, also if the run fails. Errors: the first violation.
+/// Writes a table and a plot to `out`, even if the run fails. Errors: the first violation.
 pub async fn run(length: Duration, out: &Path) -> Result<(), String> {
     let directory = fresh(out.join("soak"));
     let groups: Vec<_> = (1..=3).map(|node| MemoryGroup::create(node, MEMORY_MIB)).collect();

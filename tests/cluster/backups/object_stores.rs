@@ -7,7 +7,7 @@ use tokio::net::TcpListener;
 use super::restore::run_with;
 use crate::cluster::support::bucket::Bucket;
 
-/// A local address with a listener that never answers.
+/// A local address with a listener that never responds.
 async fn silent_listener() -> (String, TcpListener) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     (format!("http://{}", listener.local_addr().unwrap()), listener)
@@ -39,7 +39,8 @@ async fn the_location_sets_the_endpoint_and_batch_delete_is_optional() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_to_the_store_use_the_proxy_from_the_environment() {
-    // The store itself acts as the proxy. The endpoint in the URL never answers, so the command works only through the proxy.
+    // The object store itself acts as the proxy. The endpoint in the URL never responds, so the command works only
+    // through the proxy.
     let bucket = Bucket::start().await;
     let (unresponsive, _listener) = silent_listener().await;
     put(&bucket, "20200101T000000.000Z-r1-00000000");

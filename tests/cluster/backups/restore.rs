@@ -22,13 +22,13 @@ use crate::cluster::support::{
 
 const BYTES: usize = 300;
 
-/// Runs the command with valid credentials for the bucket. Returns the exit code, standard output and standard error.
+/// Runs the CLI with valid credentials for the bucket. Returns the exit code, standard output and standard error.
 async fn allowed(arguments: &[&str]) -> (i32, String, String) {
     run_with(arguments, &Bucket::credentials()).await
 }
 
-/// Runs the command with this environment, which must include credentials: otherwise the command would look for those of the
-/// machine.
+/// Runs the CLI with this environment, which must include credentials: otherwise the CLI would look for the machine's
+/// own.
 pub async fn run_with(arguments: &[&str], environment: &[(&str, &str)]) -> (i32, String, String) {
     let mut command = Command::new(binary());
     command.args(arguments).envs(environment.iter().copied()).stdin(Stdio::null());
@@ -290,7 +290,7 @@ async fn an_object_store_works_as_a_backup_location() {
     let restored = allowed_json(&command).await;
     assert_eq!(restored["restored_revision"], plain["revision"]);
 
-    // Invalid credentials, and a path that leaves the bucket.
+    // Invalid credentials, and a path that escapes the bucket.
     let stranger = [("AWS_ACCESS_KEY_ID", "stranger"), ("AWS_SECRET_ACCESS_KEY", "none")];
     let (code, _, error) = run_with(&["backup", "list", &format!("{location}&region=x")], &stranger).await;
     assert!(code == 1 && error.contains("cannot list s3://backups/of/the/mesh"), "{error}");
@@ -382,7 +382,7 @@ async fn files_restored_by_root_belong_to_the_owner_of_the_directory() {
         assert_eq!((restore(&backup, data), of_root()), (0, String::new()));
     }
 
-    // A directory that is refused keeps its files as they are.
+    // When a directory is refused, its files stay unchanged.
     let foreign = of_service.join("new/notes");
     fs::write(&foreign, "").unwrap();
     assert_eq!(restore(&backup, &of_service.join("new")), 1);

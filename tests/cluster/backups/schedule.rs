@@ -85,7 +85,7 @@ async fn a_failed_backup_raises_an_alarm_and_is_retried() {
 async fn the_alarm_names_a_node_that_is_down_before_the_first_backup() {
     let mut cluster = Cluster::start(3, EAGER).await;
     cluster.kill_all();
-    // As after an upgrade that node 3 has missed.
+    // Simulates an upgrade that node 3 has missed.
     cluster.nodes.iter().for_each(|node| node.forget_member_levels());
     let toml = cluster.nodes[0].toml.clone();
     let own = fs::read_to_string(&toml).unwrap();

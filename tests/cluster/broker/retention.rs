@@ -37,7 +37,7 @@ fn id(document: &Json) -> String {
     document["_id"].as_str().unwrap().to_owned()
 }
 
-/// The ids of all archived documents, read with the command line.
+/// The ids of all archived documents, read with the CLI.
 fn archived(endpoints: &str) -> Vec<String> {
     let documents = answered(&["--endpoints", endpoints, "data", "archive", "read", "shop.events"]);
     documents.as_array().unwrap().iter().map(id).collect()

@@ -1,4 +1,5 @@
-//! Mistakes in connecting: the wrong one of a node's three ports, missing credentials, and a key with a passphrase. Each must be named.
+//! Connection mistakes: the wrong one of a node's three ports, missing credentials, and a key with a passphrase. The
+//! error must identify each.
 
 use std::{fs, io::Write};
 
@@ -12,7 +13,7 @@ fn assert_fails_with(arguments: &[&str], part: &str) {
     assert!(code != 0 && stderr.contains(part), "{arguments:?}: {stderr}");
 }
 
-/// Checks what a new node logs whose `--join` names this address.
+/// Checks the error that a new node logs when its `--join` names this address.
 async fn assert_join_fails_with(cluster: &mut Cluster, address: &str, part: &str) {
     let node = cluster.node(2);
     node.join = vec![address.into()];

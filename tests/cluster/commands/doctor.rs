@@ -129,7 +129,7 @@ async fn the_doctor_checks_what_new_connections_depend_on() {
     json(&["security", "token", "add", text(tls), "--service", "billing", "--days", "20"]);
     json(&["security", "cert", text(tls), "--node", "3=elsewhere.example", "--replace"]);
     fs::write(tls.join("node-2.key"), "broken").unwrap();
-    // A CA lasts ten years, of which ten days are left.
+    // A CA is valid for ten years; this one expires in ten days.
     let founded = UNIX_EPOCH.elapsed().unwrap() - Duration::from_secs(3_640 * 86_400);
     let (_, old) = Authority::found("old", founded.as_millis().try_into().unwrap()).unwrap();
     fs::write(tls.join("ca.crt"), fs::read_to_string(tls.join("ca.crt")).unwrap() + &old.cert).unwrap();

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::cluster::support::fixture;
 
-/// Commands that change different settings of one thing. `N` is a number that changes with each round.
+/// Commands that change different settings of the same object. `N` is a number that changes with each round.
 struct Edits {
     commands: &'static [&'static str],
     show: &'static str,

@@ -1,5 +1,5 @@
-//! The filters of `tests/notations/filters.json` select the same in a namespace as in a collection, with and without indexes. The
-//! clients in other languages run the same table.
+//! The filters of `tests/notations/filters.json` select the same documents in a namespace as in a collection, with and
+//! without indexes. The clients in other languages run the same table.
 
 use std::{collections::BTreeMap, process::Command};
 

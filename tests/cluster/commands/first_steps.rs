@@ -1,4 +1,5 @@
-//! A new user's way: one node without a file that grows to five, `init` and `config check`.
+//! A new user's first steps: a single node without a configuration file that grows to five nodes, `init`, and
+//! `config check`.
 
 use std::{
     fs::{
@@ -31,7 +32,7 @@ impl Served {
         Self { process: command.stderr(File::create(&log).unwrap()).spawn().unwrap(), log }
     }
 
-    /// Starts a node without a file at these addresses, and returns what it prints when it is ready.
+    /// Starts a node without a configuration file at these addresses, and returns what it prints when it is ready.
     async fn ready(home: &Path, [client, peer, http]: &[String; 3], more: &[&str]) -> (Self, String) {
         let mut served =
             Self::start(home, client, &[&["--client", client, "--peer", peer, "--http", http], more].concat());
@@ -108,7 +109,7 @@ async fn a_node_that_ran_with_a_config_file_refuses_to_start_without_one() {
     assert_eq!(json(&["state", "get", "greeting", "--endpoints", client])["value"], "hello");
 }
 
-/// At the default ports, so in namespaces of its own, whose end also ends the nodes.
+/// Uses the default ports, so it runs in its own network and PID namespaces. The nodes are killed when those end.
 #[test]
 fn the_first_node_without_its_data_forms_no_second_cluster() {
     let home = tempfile::tempdir().unwrap();
@@ -205,7 +206,7 @@ async fn the_config_from_init_passes_check_start_and_doctor() {
     assert!(metrics.contains("\nmeshstore_certificate_expiry_seconds 315"), "{metrics}");
 }
 
-/// Runs the command in a directory, and returns its output. It must succeed.
+/// Runs the CLI in a directory, and returns its output. It must succeed.
 fn run_in(home: &Path, arguments: &[&str]) -> String {
     let output = Command::new(binary()).args(arguments).current_dir(home).stdin(Stdio::null()).output().unwrap();
     assert!(output.status.success(), "{output:?}");

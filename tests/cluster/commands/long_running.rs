@@ -84,7 +84,7 @@ async fn a_watch_passes_changes_to_its_command_as_data() {
     assert!(output.status.success(), "{output:?}");
     assert_eq!(fs::read_to_string(&seen).unwrap(), "a $(exit 9)|`exit 9`; \"|3\nb large|unset|500000\nc nul|unset|0\n");
 
-    // The command holds the pipe open for as long as it lives.
+    // The child command keeps the pipe open until it exits.
     let mut watching =
         start(&cluster, &["watch", "state", "c nul", "--current", "--", "sh", "-c", "echo runs >&2; exec sleep 600"]);
     let mut stderr = BufReader::new(watching.stderr.take().unwrap());

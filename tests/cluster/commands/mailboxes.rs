@@ -1,4 +1,4 @@
-//! What transcripts cannot show of `mailbox`: interruptions, transactions, and the order of columns.
+//! Tests of `mailbox` that transcripts cannot cover: interruptions, transactions, and the order of columns.
 
 use std::{io, process::Stdio};
 
@@ -25,7 +25,7 @@ async fn a_receive_that_cannot_print_releases_its_messages() {
     let cluster = Cluster::start(1, Settings::default()).await;
     let client = cluster.client();
     let mailbox = client.mailbox("inbox");
-    // More than a pipe holds.
+    // Larger than a pipe's buffer.
     let message = OutgoingMessage::new("sender", "inbox", "x".repeat(200_000));
     client.mailboxes().send(vec![message; 2]).await.unwrap();
 

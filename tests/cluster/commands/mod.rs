@@ -1,4 +1,4 @@
-//! The command line against running nodes, beyond what `transcripts` compares with the manual.
+//! Tests of the CLI against running nodes, beyond what `transcripts` compares with the manual.
 
 mod connection_errors;
 mod doctor;

@@ -1,4 +1,4 @@
-//! `-` in place of a file is a pipe, and never becomes a file or a directory.
+//! `-` as a file name means a pipe, and never creates a file or a directory.
 
 use std::{
     fs,
@@ -10,7 +10,7 @@ use meshstore_test_support::processes::{Cluster, Settings, binary};
 
 use crate::cluster::{backups::restore::key, security::tls::Secured};
 
-/// Runs a shell script in a directory, with `m` as the command. Returns its exit code, and all that it printed.
+/// Runs a shell script in a directory, with `m` as an alias for the CLI. Returns its exit code and all its output.
 pub fn shell(cluster: &Cluster, home: &Path, script: &str) -> (i32, String) {
     let mut command = Command::new("sh");
     command.args(["-ec", &format!("exec 2>&1; m() {{ \"$0\" \"$@\"; }}; {script}")]).arg(binary());
@@ -81,7 +81,7 @@ async fn credentials_may_come_from_a_pipe() {
     for script in [
         "cat admin.token | m state put a b --ca ca.crt --token-file -",
         "cat admin.key | m state put a b --ca ca.crt --cert admin.crt --key -",
-        // This command makes several clients.
+        // This command creates several clients.
         "cat ca.crt | m bench fill --records 1 --ca - --token-file admin.token",
         "cat admin.token | m bench fill --records 1 --ca ca.crt --token-file /dev/stdin",
     ] {

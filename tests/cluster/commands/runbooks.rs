@@ -50,7 +50,7 @@ async fn slow_queries() {
     let passed_on = cluster.node(follower).pinned().broker("shop").collection("orders");
     passed_on.update(&filter, &json!({"$set": {"seen": true}})).await.unwrap();
 
-    // How it is noticed.
+    // Symptoms.
     let node = cluster.node(leader);
     let find = r#"query="find shop.orders {\"customer_id\":?} sort=: 3000 examined for 3, by all documents""#;
     until("the line of a slow call", async || {
@@ -65,7 +65,7 @@ async fn slow_queries() {
     let (_, metrics) = http_get(&node.http, "/metrics").await.unwrap();
     assert!(metrics.contains("meshstore_call_seconds_count{method=\"Broker/Find\"}"), "{metrics}");
 
-    // What to do.
+    // Remedy.
     let endpoints = cluster.endpoints().join(",");
     let analyze = || answered(&["--endpoints", &endpoints, "data", "analyze"]);
     let analysis = analyze();
@@ -102,7 +102,7 @@ async fn out_of_space() {
     events.clear_retention().await.unwrap();
     mounts[0].leave(100);
 
-    // How it is noticed.
+    // Symptoms.
     full_disk::status_where(&cluster, 1, "the alarm", short).await;
     let Err(Error::ResourceExhausted { reason, .. }) = events.insert(&json!({})).await else { panic!("there is room") };
     assert!(reason.contains("MiB free") && reason.contains("deletes are accepted"), "{reason}");
@@ -113,7 +113,7 @@ async fn out_of_space() {
     let (_, out, _) = run(&["--endpoints", &endpoints, "status"]);
     assert!(out.contains("ALARM node 1: short of disk space"), "{out}");
 
-    // What to do.
+    // Remedy.
     let analysis = answered(&["--endpoints", &endpoints, "data", "analyze"]);
     assert_eq!(analysis["collections"][0]["documents"], 5_000, "{analysis}");
     suggested(&cluster, "meshstore data retention set shop.events --after 90d --field at");

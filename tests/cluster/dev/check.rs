@@ -1,4 +1,4 @@
-//! `meshstore dev check` accepts a correct cluster, and no other.
+//! `meshstore dev check` accepts a correct cluster, and rejects a faulty one.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! What is deleted by age while clocks are wrong, and after they are corrected.
+//! Age-based retention while clocks are wrong, and after they are corrected.
 
 use std::time::Duration;
 
@@ -20,8 +20,8 @@ use super::{node_status, start};
 const DAY_MS: u64 = 86_400_000;
 const YEAR_MS: i64 = 365 * 86_400_000;
 
-/// The mailbox and the collection `week`, and the history of the state, keep a week. Those named `moment`, and the history of the
-/// configuration, keep a second.
+/// Sets a retention of one week for the mailbox and collection `week` and for the state history, and of one second for
+/// the mailbox and collection `moment` and for the configuration history.
 async fn set_limits(cluster: &Cluster) -> Client {
     let client = cluster.client().with_deadline(Duration::from_secs(60));
     for (mailbox, target, max_age_ms) in
@@ -48,13 +48,14 @@ async fn documents(client: &Client, name: &str) -> usize {
     collection(client, name).find(&json!({})).unwrap().all().await.unwrap().len()
 }
 
-/// The number of inserts into `week` that the audit trail has. It keeps them for 90 days.
+/// The number of inserts into `week` in the audit trail, which retains them for 90 days.
 async fn audited_inserts(client: &Client) -> usize {
     let filter = AuditFilter { operation: "insert".into(), collection: "shop.week".into(), ..AuditFilter::default() };
     client.audit().list_all(&filter).await.unwrap().len()
 }
 
-/// Writes under both limits, and waits until the sweeps have deleted what may stay for a moment. Returns the timestamp.
+/// Writes data under both retention limits, and waits until the sweeps have deleted the short-lived data. Returns the
+/// timestamp.
 async fn write_and_sweep(client: &Client, id: &str) -> u64 {
     client.state().put(id, "value").await.unwrap();
     for to in ["week", "moment"] {

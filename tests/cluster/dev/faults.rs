@@ -1,4 +1,5 @@
-//! What a client sees of each fault. A fault that only slows down is given an hour, so that no test measures time.
+//! How each fault appears to a client. Faults that only add a delay use a delay of one hour, so that no test measures
+//! time.
 
 use std::{
     collections::BTreeSet,
@@ -34,7 +35,7 @@ fn at(cluster: &Cluster, node: u64) -> Client {
     patient(cluster).pin(&cluster.endpoints()[node as usize - 1]).unwrap()
 }
 
-/// Everything that comes back for a POST.
+/// Sends a POST, and returns the raw response.
 pub fn post(address: &str, path: &str, body: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     let head = format!(
@@ -324,7 +325,7 @@ async fn large_results_survive_lost_responses_and_are_deleted_once_confirmed() {
         assert!(stored_results().await > 0);
     }
     assert_eq!((ids.len(), jobs.count(&json!({ "taken": 1 })).await.unwrap()), (10, 10));
-    // A write that changes nothing does not reach the log, so it confirms nothing.
+    // A no-op write does not reach the log, so only a real write confirms the stored results.
     client.state().put("key", "value").await.unwrap();
     until("the results to be deleted", async || (stored_results().await == 0).then_some(())).await;
 }

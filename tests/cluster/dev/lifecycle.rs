@@ -1,4 +1,4 @@
-//! Starts and stops, kept and loaded data, who may inject faults, and wrong input.
+//! Starting and stopping, persistent and preloaded data, who may inject faults, and invalid input.
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
@@ -11,7 +11,7 @@ fn detached(shell: &Shell, options: &str) -> Value {
     serde_json::from_str(&shell.run(&format!("meshstore dev --detach --json {options}"), 0)).unwrap()
 }
 
-/// Whether the supervisor and all nodes have ended, with all their threads. Nobody may have reaped them yet.
+/// Whether the supervisor and all nodes have exited, with all their threads. They may not have been reaped yet.
 fn has_ended(status: &Value) -> bool {
     let is_gone = |pid: &Value| {
         let state = fs::read_to_string(format!("/proc/{pid}/status"));
@@ -54,7 +54,7 @@ fn a_wrapped_program_gets_the_cluster_and_sets_the_exit_code() {
 #[test]
 fn a_persistent_cluster_restarts_with_its_members_and_ports() {
     let shell = Shell::new();
-    // A directory with the name of a temporary one must not be swept.
+    // A directory that is merely named like a temporary one must not be cleaned up.
     let data = r#"--data "$TMPDIR/meshstore-dev-it's mine""#;
     detached(&shell, &format!("{data} --nodes 2"));
     shell.expect(&format!("meshstore dev {data}"), 1, "already");

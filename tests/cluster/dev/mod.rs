@@ -25,12 +25,12 @@ fn status(cluster: &Cluster) -> Value {
     serde_json::from_str(&cluster.run(["status", "--json"])).unwrap()
 }
 
-/// What `meshstore status` prints. It has the alarms, unlike the status of the supervisor.
+/// The output of `meshstore status`. Unlike the supervisor's status, it includes the alarms.
 fn node_status(cluster: &Cluster) -> String {
     run(&["--endpoints", &cluster.endpoints().join(","), "status"]).1
 }
 
-/// A working directory, and temporary files among which no other test's cluster is found.
+/// A working directory, and a private temporary directory, so that no other test's cluster is discovered.
 struct Shell {
     home: TempDir,
     temporary: TempDir,
@@ -49,7 +49,7 @@ impl Shell {
         shell
     }
 
-    /// Runs a line that must end with this code. Returns standard output, followed by standard error.
+    /// Runs a command line that must exit with this code. Returns standard output, followed by standard error.
     #[track_caller]
     fn run(&self, line: &str, code: i32) -> String {
         let Output { status, stdout, stderr } = self.command(line).output().unwrap();

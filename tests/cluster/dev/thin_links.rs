@@ -1,4 +1,4 @@
-//! Large values and messages cross a thin link in one attempt.
+//! Large values and messages cross a low-bandwidth link in one attempt.
 
 use std::{
     sync::{Arc, Mutex},

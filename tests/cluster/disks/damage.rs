@@ -1,5 +1,5 @@
-//! A node with damaged files, or with files of a newer version, must refuse to start, and name the file. Only its index it
-//! can rebuild.
+//! A node with damaged files, or with files of a newer version, must refuse to start, and name the file. The only thing
+//! that it can rebuild is its index.
 
 use std::{
     fs,

@@ -1,7 +1,8 @@
-//! How much disk space a node takes while its data is overwritten, and what a disk that is half full of live data can do.
+//! How much disk space a node takes while its data is overwritten, and how it behaves on a disk that is half full of
+//! live data.
 //!
-//! All sizes are a fraction of those of a node with default settings and 1 GiB of data. `MESHSTORE_FOOTPRINT_DIVISOR` names it: 8
-//! by default, 1 for the full size.
+//! All sizes are a fraction of those of a node with default settings and 1 GiB of data. `MESHSTORE_FOOTPRINT_DIVISOR`
+//! sets the divisor: 8 by default, 1 for the full size.
 
 use std::{
     fs,
@@ -68,17 +69,18 @@ async fn write(client: &Client, table: Table, keys: impl Iterator<Item = u64>) {
     stream::iter(writes).buffer_unordered(WRITERS).for_each(async |written: Result<(), Error>| written.unwrap()).await;
 }
 
-/// Random ones of so many keys, `times` as many as there are.
+/// Generates `keys * times` random key numbers below `keys`.
 fn overwrites(keys: u64, times: u64) -> impl Iterator<Item = u64> {
     let mut rng = StdRng::seed_from_u64(2);
     (0..keys * times).map(move |_| rng.random_range(0..keys))
 }
 
-/// The disk blocks of a file or directory, in bytes. What is removed meanwhile does not count.
+/// The disk usage of a file or directory, in bytes. Files that are removed meanwhile are not counted.
 fn used_bytes(path: &Path) -> u64 {
     match fs::read_dir(path) {
         Ok(entries) => {
-            // Listed first, so that a file and its replacement count together only if both were there at once.
+            // Lists the entries first, so that a file and its replacement are both counted only if they existed at the
+            // same time.
             let paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
             paths.iter().map(|path| used_bytes(path)).sum()
         }
@@ -86,7 +88,7 @@ fn used_bytes(path: &Path) -> u64 {
     }
 }
 
-/// The most space that data files and index take under overwrites, as a multiple of the live data.
+/// The peak space that data files and index use under overwrites, as a multiple of the live data.
 async fn peak(table: Table) -> f64 {
     let mut cluster = Cluster::with_default_segments(1, settings());
     cluster.start_all().await;
@@ -156,7 +158,7 @@ async fn a_full_follower_does_not_fill_the_other_disks_with_log() {
     mount.spend_reserve(&cluster.nodes[follower as usize - 1]);
     mount.leave(scaled(64));
     status_where(&cluster, follower, "a full disk", |status| status.disk.is_some_and(|disk| disk.full)).await;
-    // As much as a whole disk holds.
+    // Writes as much data as a whole disk holds.
     write(&cluster.client(), Table::Namespace, overwrites(keys_of(scaled(128)), 12)).await;
     mount.relieve();
     settle(&cluster).await;

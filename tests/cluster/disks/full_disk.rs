@@ -66,7 +66,7 @@ impl Mount {
     pub fn leave(&self, mib: u64) {
         let file = File::options().create(true).append(true).open(self.ballast()).unwrap();
         assert!(self.free_mib() >= mib, "only {} MiB are free", self.free_mib());
-        // A node that runs short removes its index at once, which frees some more.
+        // A node that runs low on space removes its index immediately, which frees more space.
         while let more @ 1.. = self.free_mib().saturating_sub(mib) {
             fallocate(&file, FallocateFlags::empty(), file.metadata().unwrap().len(), more << 20).unwrap();
         }
@@ -83,8 +83,9 @@ impl Mount {
         }
     }
 
-    /// Takes the reserve from a node for good, as if it had been used up: it becomes the ballast, and a directory takes its place.
-    /// If it were deleted instead, the node could be creating it again, and that space would become free at an unknown time.
+    /// Permanently takes away a node's reserve, as if it had been used up: the reserve file becomes the ballast, and a
+    /// directory replaces it. If the file were deleted instead, the node could be recreating it, and that space would
+    /// become free at an unknown time.
     pub fn spend_reserve(&self, node: &Node) {
         fs::create_dir(self.ballast()).unwrap();
         renameat_with(CWD, self.ballast(), CWD, node.data.join("reserve"), RenameFlags::EXCHANGE).unwrap();
@@ -193,11 +194,11 @@ async fn while_a_quorum_lacks_free_space_only_deletes_and_reads_succeed() {
     assert!(reason.contains("MiB free") && reason.contains("deletes are accepted"), "{reason}");
     client.state().delete("key-0").await.unwrap();
     assert!(client.state().get("key-1").await.is_ok());
-    // A mailbox takes nothing, and can be emptied.
+    // A mailbox rejects new messages, but can be drained.
     assert!(matches!(mailbox.send("billing", "more").await, Err(Error::ResourceExhausted { .. })));
     mailbox.next().await.unwrap().nack(Duration::ZERO).await.unwrap();
     mailbox.next().await.unwrap().ack().await.unwrap();
-    // If the leader's own disk is short as well, the error names that one.
+    // If the leader's own disk is low on space as well, the error names the leader's disk.
     mounts[leader as usize - 1].leave(100);
     status_where(&cluster, leader, "the leader's own alarm", short).await;
     let error = client.state().put("more", content("more", BYTES)).await.unwrap_err();
@@ -296,7 +297,7 @@ async fn an_etcd_client_gets_a_no_space_error_and_can_compact() {
     }
     expect("deleterange", key, "header").await;
     let revision = cluster.client().state().list("", Default::default()).await.unwrap().revision;
-    // The first call compacts, and the second finds that done.
+    // The first call compacts, and the second reports that the revision is already compacted.
     expect("compaction", &format!(r#"{{"revision": {revision}}}"#), "has been compacted").await;
     mounts.iter().for_each(Mount::relieve);
     expect("put", key, "header").await;

@@ -20,7 +20,7 @@ fn key(number: usize) -> String {
     format!("key-{number}")
 }
 
-/// Checks a node with a full disk: it answers reads, accepts and flushes deletes, and refuses all other writes.
+/// Checks a node with a full disk: it serves reads, accepts and flushes deletes, and refuses all other writes.
 async fn check_full(cluster: &Cluster, client: &Client, deletes: std::ops::Range<usize>) {
     status_where(cluster, 1, "the alarm", short).await;
     for number in deletes {

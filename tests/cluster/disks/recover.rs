@@ -157,7 +157,7 @@ async fn an_interrupted_recovery_leaves_the_old_or_the_new_state() {
     if let Some(reason) = strace_unavailable() {
         return skip(&reason);
     }
-    // strace kills the command at its n-th rename, until it has fewer renames than that.
+    // strace kills the command at its n-th rename, for increasing n, until the command completes.
     for at in (1..).step_by(1) {
         let copied = home.join(format!("copy-{at}"));
         copy(&node.data, &copied);

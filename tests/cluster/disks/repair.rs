@@ -52,8 +52,8 @@ fn flip(path: &Path, at: impl FnOnce(usize) -> usize) {
     fs::write(path, bytes).unwrap();
 }
 
-/// A node verifies its files in the background. The others are paused meanwhile, since a snapshot of theirs would replace the
-/// damaged files before they are read.
+/// A node verifies its files in the background. The others are paused meanwhile, since a snapshot from them would
+/// replace the damaged files before they are read.
 async fn start_until_damage_is_found(cluster: &mut Cluster, id: u64) {
     cluster.nodes.iter_mut().filter(|node| node.id != id).for_each(Node::pause);
     let node = cluster.node(id);
@@ -74,7 +74,8 @@ async fn damaged_storage_is_repaired_from_a_peer_and_the_node_keeps_its_id() {
             vec![path]
         }),
         ("the middle of each file", false, |storage| {
-            // After a kill, any one of them may be unfinished work that the start deletes unread.
+            // After a kill, any single file may be unfinished work that the node deletes unread at startup, so damage
+            // all of them.
             let mut paths = data_files(storage);
             paths.retain(|path| path.metadata().unwrap().len() > 0);
             paths.iter().for_each(|path| flip(path, |length| length / 2));

@@ -1,4 +1,4 @@
-//! The calls that every edge is tried with: of our own API, or of etcd's.
+//! The calls used to test every edge, from the native API or the etcd API.
 
 use bytes::Bytes;
 use meshstore::proto::v1;
@@ -32,7 +32,7 @@ pub fn list(edge: Edge, letter: u8) -> Call {
     Call::new(path::RANGE, &range).at_gateway("/v3/kv/range", json)
 }
 
-/// Like [`list`] at etcd's edges, from the last key to the first. Such a response is built in one piece.
+/// Like [`list`] for the etcd edges, in descending key order. Such a response is built in one piece.
 pub fn list_descending(letter: u8) -> Call {
     let json = json!({ "key": base64([letter]), "range_end": base64([letter + 1]), "sort_order": "DESCEND" });
     let range = wire::RangeRequest {
@@ -51,7 +51,7 @@ pub fn read_at_future_revision() -> Call {
     Call::new("/meshstore.v1.Mesh/GetState", &v1::GetStateRequest { read, key: "key".into() })
 }
 
-/// A request within all limits of size that would take over 128 MiB when decoded.
+/// A request within all size limits that would take over 128 MiB when decoded.
 pub fn many_empty_parts(edge: Edge) -> Call {
     if !edge.is_etcd() {
         let wrap = |filter| v1::Filter { filter: Some(filter) };
@@ -65,7 +65,7 @@ pub fn many_empty_parts(edge: Edge) -> Call {
     Call::new(path::TXN, &txn).at_gateway("/v3/kv/txn", json)
 }
 
-/// Watches a key that never changes, without reports of progress for a minute.
+/// Watches a key that never changes, with no progress events for a minute.
 pub fn watch(edge: Edge) -> Call {
     if !edge.is_etcd() {
         let keys = v1::WatchKeys { keys: Some(v1::watch_keys::Keys::Key("quiet".into())) };
@@ -88,7 +88,7 @@ pub fn grant_lease(edge: Edge) -> Call {
         .at_gateway("/v3/lease/grant", json!({ "TTL": 60 }))
 }
 
-/// A large request of the kind that a caller without credentials gets furthest with.
+/// A large request of the type that an unauthenticated caller gets furthest with.
 pub fn unauthenticated_request(edge: Edge, bytes: usize) -> Call {
     let name = "x".repeat(bytes);
     match edge {

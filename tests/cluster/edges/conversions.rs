@@ -1,4 +1,4 @@
-//! The console's conversions of CSV and mongosh's notation are no calls, but keep the same limits.
+//! The console's conversions of CSV and mongosh notation are not RPCs, but are subject to the same limits.
 
 use serde_json::{Value, json};
 use tonic::Code;
@@ -75,7 +75,7 @@ async fn conversions_stay_within_the_memory_budget() {
     let only_cells = summary_of(&greedy, &format!("a,b\n{}", ",".repeat(30 << 20))).await;
     assert!(only_cells["error"].as_str().unwrap().contains("more than 16384 cells"), "{only_cells}");
 
-    // The header would repeat the long name for each field within it.
+    // The CSV header would repeat the long name for each nested field.
     let inner: Vec<String> = (0..10_000).map(|number| format!(r#""{number}":1"#)).collect();
     let object = format!(r#"{{"{}":{{{}}}}}"#, "n".repeat(100_000), inner.join(","));
     let request = greedy.conversion("export", &json!({"separator": ","}), object.as_bytes());

@@ -1,4 +1,4 @@
-//! The ways into a node: how each writes a call, and how it must tell the call's end.
+//! A node's edges (client protocols): how each encodes a call, and how it must report the call's status.
 
 use std::{convert::Infallible, path::Path, sync::Arc, time::Duration};
 
@@ -22,7 +22,7 @@ use tokio::{net::TcpStream, sync::oneshot};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tonic::{Code, Status, body::Body};
 
-/// A node may send this much of a response that is not read.
+/// The flow-control window: how much of an unread response a node may send.
 const WINDOW: u32 = 8 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,11 +43,11 @@ impl Edge {
     }
 }
 
-/// A call, before an edge has written it.
+/// A call, before it is encoded for an edge.
 pub struct Call {
     pub path: &'static str,
     pub message: Vec<u8>,
-    /// Its path and text at etcd's gateway.
+    /// The call's path and JSON body for the etcd gateway.
     pub gateway: Option<(&'static str, Value)>,
     pub timeout: Option<Duration>,
 }
@@ -83,13 +83,13 @@ fn frame_end(frames: &[u8]) -> usize {
     5 + u32::from_be_bytes(frames[1..5].try_into().unwrap()) as usize
 }
 
-/// A call as an edge writes it.
+/// A call encoded for an edge.
 #[derive(Clone)]
 pub struct Written {
     path: String,
     headers: Vec<(&'static str, String)>,
     body: Bytes,
-    /// Whether the body ends.
+    /// Whether the request body is closed after its last byte.
     ends: bool,
 }
 
@@ -123,7 +123,7 @@ pub struct Caller {
     pub edge: Edge,
     address: String,
     tls: Option<TlsConnector>,
-    /// What proves who calls.
+    /// The caller's authentication headers.
     credentials: Vec<(&'static str, String)>,
 }
 
@@ -195,13 +195,13 @@ impl Caller {
         self.write_as(self.edge, call)
     }
 
-    /// Writes a request for one of the console's conversions.
+    /// Encodes a request for one of the console's conversions.
     pub fn conversion(&self, name: &str, parameters: &Value, content: &[u8]) -> Written {
         let body = [format!("{parameters}\n").as_bytes(), content].concat().into();
         Written { path: format!("/console/{name}"), headers: self.credentials.clone(), body, ends: true }
     }
 
-    /// Writes a call in the protocol of another edge.
+    /// Encodes a call in the protocol of another edge.
     pub fn write_as(&self, edge: Edge, call: &Call) -> Written {
         let milliseconds = call.timeout.map(|timeout| timeout.as_millis());
         let mut timeout = milliseconds.map(|milliseconds| ("grpc-timeout", format!("{milliseconds}m")));
@@ -288,7 +288,7 @@ pub struct CallResponse {
 }
 
 impl CallResponse {
-    /// Reads until so many bytes have come. Returns the end of the call, if that comes first.
+    /// Reads until `bytes` bytes have arrived. Returns the call's status if it ends first.
     pub async fn read(&mut self, bytes: usize) -> Option<Status> {
         while self.read.len() < bytes {
             match self.response.body_mut().frame().await.map(|frame| frame.unwrap().into_data()) {
@@ -331,7 +331,7 @@ impl CallResponse {
         String::from_utf8_lossy(&self.read).into()
     }
 
-    /// How the call ended. Fails the test if that is not reported as the edge's protocol specifies.
+    /// The call's final status. Fails the test if it is not reported as the edge's protocol specifies.
     fn status(&self) -> Status {
         let http = self.response.status();
         let headers = self.response.headers();

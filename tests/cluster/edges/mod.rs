@@ -1,7 +1,7 @@
-//! Every edge of a node goes through the same table of limits, under a cap on the node's memory.
+//! Every edge of a node is tested against the same table of limits, under a cap on the node's memory.
 //!
-//! A new edge is a new [`Edge`], and a new limit a new row in [`assert_limits_enforced`]. Each flood offers the node several times the
-//! memory that it may take.
+//! A new edge is a new [`Edge`], and a new limit a new row in [`assert_limits_enforced`]. Each flood sends the node
+//! several times as much data as its memory cap.
 
 pub mod calls;
 mod conversions;
@@ -37,19 +37,19 @@ const SETTINGS: Settings = Settings {
 const BUDGET: u64 = 128 << 20;
 /// How much the node's memory may grow: the budget, and as much again for the allocator and the data.
 const CAP: u64 = 2 * BUDGET;
-/// The calls of a flood, and the bytes of each.
+/// The number of calls in a flood, and the size of each in bytes.
 const FLOOD: usize = 600;
 const BYTES: usize = 1_000_000;
-/// The most calls of that size that fit into a principal's share.
+/// The maximum number of such calls that fit into a principal's share of the memory budget.
 const SHARE: usize = 70;
-/// How long the test waits for what must happen.
+/// How long the test waits for an expected event.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(50);
 
 /// A node with TLS and three services that may write everything; `limited` has a quota.
 struct Bench {
     secured: Secured,
     tokens: Vec<(&'static str, String)>,
-    /// The node's memory when it had started.
+    /// The node's resident memory after startup.
     resident: u64,
 }
 
@@ -93,7 +93,7 @@ impl Bench {
         done(&["security", "token", "revoke", self.secured.tls.to_str().unwrap(), id]);
     }
 
-    /// A name that is not known calls without credentials.
+    /// A caller with this principal's token; an unknown name gives a caller without credentials.
     async fn caller(&self, edge: Edge, name: &str) -> Caller {
         Caller::new(edge, self.node(), self.secured.ca().as_ref(), self.token(name)).await
     }
@@ -232,7 +232,7 @@ async fn a_deadline_is_an_error(bench: &Bench, edge: Edge) {
     if !edge.is_etcd() {
         calls.push(caller.write(&calls::read_at_future_revision().within(soon)));
     }
-    // In a stream of calls a call begins when it has arrived, and cannot be a stream.
+    // On a multiplexed stream, a call begins only once it has fully arrived, and cannot itself be a stream.
     if edge != Edge::StreamOfCalls {
         calls.push(caller.write(&calls::put(edge, "key", 10).within(soon)).unfinished());
         calls.push(caller.write(&calls::watch(edge).within(soon)));
@@ -357,7 +357,7 @@ async fn many_read_large_values(keys: usize, range: Call) {
     for number in 0..keys {
         assert_eq!(caller.ask(&calls::put(caller.edge, &format!("large/{number}"), BYTES)).await.code(), Code::Ok);
     }
-    // The data is not what is measured.
+    // Excludes the stored data from the measurement.
     bench.resident = bench.memory("VmHWM:");
     let range = caller.write(&range.within(Duration::from_secs(300)));
     let read = async |_| {
@@ -430,7 +430,8 @@ async fn etcd_refuses_a_token_that_is_revoked_while_the_request_arrives() {
     let revoke = async {
         let reserved = async || bench.node().metric("reserved_bytes").await.filter(|held| *held >= BYTES as u64);
         until("the request to be admitted", reserved).await;
-        // The node authenticates a caller again only if its request has taken this long. Nothing else shows that it has.
+        // The node reauthenticates a caller only if the request has taken this long. There is no event to wait for
+        // instead.
         tokio::time::sleep(Duration::from_millis(100)).await;
         bench.revoke("greedy");
         let probe = calls::put(edge, "probe", 1);

@@ -1,4 +1,4 @@
-//! No file of an encrypted node shows a value.
+//! No file of an encrypted node contains a plaintext value.
 
 use meshstore_test_support::{
     keys::KeyFile,
@@ -12,7 +12,7 @@ use super::{
 };
 use crate::cluster::{backups::restore::key, support::verify::settle};
 
-/// Writes all marks, has them flushed and sent to node 3 in a snapshot, and kills the nodes.
+/// Writes all marker values, has them flushed and sent to node 3 in a snapshot, and kills the nodes.
 async fn crashed_cluster(keys: Option<&KeyFile>) -> Cluster {
     // The segment is large enough to keep the purged entries.
     let mut cluster = start(3, Settings { raft: "keep_entries = 100\nsegment_mib = 64\n", ..EAGER }, keys).await;
@@ -31,7 +31,7 @@ async fn crashed_cluster(keys: Option<&KeyFile>) -> Cluster {
     cluster.start_all().await;
     settle(&cluster).await;
     assert!(cluster.node(3).log().contains("receiving a snapshot"));
-    // Only then is sled sure to have written its values.
+    // Only a graceful stop guarantees that sled has written its values.
     assert!(cluster.node(2).terminate().await.success());
     cluster.nodes.iter_mut().for_each(|node| node.kill());
     cluster
@@ -72,7 +72,7 @@ async fn a_backup_is_encrypted_unless_plaintext_is_requested() {
     expect(&cluster, "m backup create refused", 5, "--recipient or --unencrypted");
     let recipient = key(&home(&cluster).join("identity"));
     succeed(&cluster, &format!("m backup create sealed --recipient {recipient}"));
-    // Under another key: a backup needs none of the node's.
+    // Restores under a different key: a backup does not depend on the node's keys.
     let other_keys = KeyFile::generate();
     configure(&cluster, Some(&key_file_line(&other_keys)));
     succeed(&cluster, "m backup restore sealed --identity identity --config $TOML --data restored");

@@ -1,4 +1,4 @@
-//! After an erasure no file has what was deleted, and all else is as it was.
+//! After an erasure, no file contains the deleted data, and all other data is unchanged.
 
 use std::fs;
 
@@ -58,7 +58,7 @@ async fn erase_every_surface(keys: Option<&KeyFile>) {
 #[track_caller]
 fn assert_no_mark_in_log(node: &Node) {
     let log = node.log();
-    // The beginning of a mark, also as a list of bytes.
+    // Searches for the prefix of a marker, both as text and as a list of bytes.
     assert_eq!(log.lines().find(|line| line.contains("zqx") || line.contains("122, 113, 120")), None);
 }
 
@@ -244,7 +244,7 @@ async fn errors_are_logged_without_the_data() {
     for line in ["does not match the schema", "an index cannot be built", "a migration failed", "no longer kept"] {
         until(line, async || node.log().contains(line).then_some(())).await;
     }
-    // A backup flushes, so that the index gets the key.
+    // A backup forces a flush, so that the key reaches the index.
     succeed(&cluster, "m backup create flushed");
     assert!(cluster.node(1).terminate().await.success());
     cluster.start_all().await;

@@ -85,7 +85,7 @@ async fn kills_during_rotations_lose_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_or_wrong_key_is_reported_and_changes_nothing() {
     let keys = KeyFile::generate();
-    // With others from which the node could repair itself.
+    // Three nodes, so that the node has peers from which it could repair itself.
     let mut cluster = start(3, EAGER, Some(&keys)).await;
     succeed(&cluster, "m state put s value");
     until("a flush", async || cluster.nodes[0].metric("flushed_index").await.filter(|index| *index > 0)).await;
@@ -155,7 +155,7 @@ async fn a_rotation_fails_until_the_new_key_is_the_first_on_every_node() {
     copy_to(1, &format!("{old}\n{}", keys.read()));
     expect(&cluster, "m encryption rotate", 5, "put the new one first");
     copy_to(1, &keys.read());
-    // The second time node 1 has nothing to do either.
+    // On the second attempt, node 1 has nothing to rotate either.
     for _ in 0..2 {
         expect(&cluster, "m encryption rotate", 5, "node 2 found no new key");
     }
@@ -163,7 +163,7 @@ async fn a_rotation_fails_until_the_new_key_is_the_first_on_every_node() {
     for command in ["m encryption rotate", "m encryption rotate", &rotate_to_it] {
         expect(&cluster, command, 0, &format!("node 2 has all its files under the key {id}"));
     }
-    // The keys of that rotation are still there when the next one misses node 2.
+    // A rotation that misses node 2 must fail even though the keys of the previous rotation are still there.
     keys.add_key();
     copy_to(1, &keys.read());
     expect(&cluster, "m encryption rotate", 5, "node 2 found no new key");

@@ -1,4 +1,4 @@
-//! Marked values on every surface, and the search for them in files.
+//! Writes marker values through every API, and searches files for them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,7 +27,7 @@ use regex::bytes::Regex;
 
 use super::{home, succeed};
 
-/// A way to store a value. In the scripts, `MARK` stands for a mark with this name.
+/// A way to store a value. In the scripts, `MARK` stands for a marker with this name.
 struct Surface {
     name: &'static str,
     write: &'static str,
@@ -180,12 +180,12 @@ pub fn delete_all(cluster: &Cluster) {
     }
 }
 
-/// The names of the marks that were found, each with the files that have it.
+/// The names of the markers that were found, each with the files that contain it.
 #[derive(Debug, Default)]
 pub struct Found(BTreeMap<String, BTreeSet<PathBuf>>);
 
 impl Found {
-    /// Searches all files in a directory, as they are and decompressed. With keys also decrypted.
+    /// Searches all files in a directory, both raw and decompressed. If `keys` is given, also searches them decrypted.
     pub fn within(directory: &Path, keys: Option<&KeyFile>) -> Self {
         let disk = keys.map(|keys| keys.attach(RealDisk));
         let mut found = Self::default();
@@ -207,8 +207,9 @@ impl Found {
         let mut uncompressed = bytes.to_vec();
         for magic in Regex::new(r"(?-u)\x28\xB5\x2F\xFD").unwrap().find_iter(bytes) {
             let mut frame = zstd::Decoder::with_buffer(&bytes[magic.start()..]).unwrap().single_frame();
-            // Of a broken frame, both its bytes and what it yields before the error count. Of an intact one only the content
-            // does: its bytes lack whatever repeats earlier text, so a mark there can lose letters and read like another.
+            // For a broken frame, search both its raw bytes and its output before the error. For an intact frame,
+            // search only the output: the raw bytes omit repeated text, so a marker there can lose letters and look
+            // like another one.
             if frame.read_to_end(&mut decompressed).is_ok() {
                 uncompressed[magic.start()..bytes.len() - frame.finish().len()].fill(0);
             }
@@ -230,13 +231,14 @@ impl Found {
         assert!(self.0.is_empty(), "{self:#?}");
     }
 
-    /// Whether a mark was found in a file whose path has this part.
+    /// Whether a marker was found in a file whose path contains `part`.
     pub fn is_in(&self, part: &str) -> bool {
         self.0.values().flatten().any(|path| path.to_string_lossy().contains(part))
     }
 }
 
-/// All that can be decrypted of a file, also log entries that are purged or truncated; `None` if it is plain.
+/// Decrypts as much of a file as possible, including purged or truncated log entries; `None` if the file is not
+/// encrypted.
 fn decrypt(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Option<Vec<u8>> {
     let key = FileKey::read(disk.keyring(), &*disk.open(path, OpenMode::Read).unwrap(), path).unwrap()?;
     if path.extension().is_some_and(|extension| extension == "log") {
@@ -246,7 +248,7 @@ fn decrypt(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Option<Vec<u8>> {
     }
     let file = encryption::open(disk, path).unwrap();
     let mut plain = vec![0; bytes.len()];
-    // A kill may have cut the last page; those before it are read.
+    // A kill may have truncated the last page; the earlier pages are still read.
     let _ = file.read_at(&mut plain, 0);
     Some(plain)
 }

@@ -37,7 +37,8 @@ fn home(cluster: &Cluster) -> &Path {
     cluster.nodes[0].toml.parent().unwrap()
 }
 
-/// Runs a script next to `cluster.toml`, with `m` as the command, and checks its exit code and a part of what it prints.
+/// Runs a script next to `cluster.toml`, with `m` as an alias for the CLI, and checks its exit code and a part of its
+/// output.
 #[track_caller]
 fn expect(cluster: &Cluster, script: &str, code: i32, part: &str) -> String {
     let (actual_code, output) = shell(cluster, home(cluster), script);

@@ -1,4 +1,4 @@
-//! Writes that follow each other without a pause: what the leader saves then costs neither durability nor freshness.
+//! Back-to-back writes: the leader's optimisations for such bursts must cost neither durability nor freshness.
 
 use meshstore_test_support::processes::{Cluster, Settings};
 
@@ -23,7 +23,8 @@ async fn each_put_of_a_single_caller_is_synced_by_two_of_three_nodes() {
             assert_eq!(node.pinned().state().get("key").await.unwrap().value, number.to_string());
         }
     }
-    // A put begins after the one before it was acknowledged, so no sync can count towards the quorums of two.
+    // Each put begins after the previous one was acknowledged, so no sync can count towards the quorum of two different
+    // puts.
     let created = syncs(&cluster).await - before;
     assert!(created >= 2 * PUTS, "{created} syncs for {PUTS} puts");
 }

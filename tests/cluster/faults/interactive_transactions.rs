@@ -1,4 +1,4 @@
-//! Interactive transactions whose leader is killed or hands over.
+//! Interactive transactions whose leader is killed or transfers leadership.
 
 use std::{fmt::Debug, time::Duration};
 
@@ -23,7 +23,7 @@ fn is_lost<T: Debug>(result: Result<T>) {
     assert!(reason.contains("lost with its leader; nothing of it was written"), "{reason}");
 }
 
-/// Checks that a transaction is lost: all its calls say so, and it has written nothing.
+/// Checks that a transaction is lost: all its calls report the loss, and it has written nothing.
 async fn lost(client: &Client, open: InteractiveTransaction) {
     is_lost(open.state().get("key").await);
     is_lost(open.kv("held").set(Set::new("other", Value::Json("2".into()))).await);
@@ -42,7 +42,7 @@ async fn a_transaction_is_lost_with_its_leader() {
     cluster.kill(killed);
     lost(&client, open).await;
 
-    // A leader that hands over loses its transactions as well, even if it becomes the leader again.
+    // A leader that transfers leadership loses its transactions as well, even if it becomes the leader again.
     cluster.restart(killed);
     let open = begin(&client).await;
     let leader = cluster.leader();

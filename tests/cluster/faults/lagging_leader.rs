@@ -1,4 +1,5 @@
-//! A leader that applies later than its follower neither shows nor decides on less than the follower has shown.
+//! A leader that applies later than its follower must not serve reads or evaluate writes on older state than the
+//! follower has already served.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,9 +22,9 @@ use tokio::time::Instant;
 
 use super::stalls::InProcess;
 
-/// Time limit of the calls that wait for the leader's apply meanwhile.
+/// Deadline of the calls that wait for the leader to apply.
 const PATIENT: Duration = Duration::from_secs(60);
-/// Time limit of the read that must not be answered.
+/// Deadline of the read that must not be served.
 const IMPATIENT: Duration = Duration::from_secs(1);
 
 async fn assert_monotonic_reads(lease_reads: bool) {

@@ -50,7 +50,7 @@ async fn the_leader_is_killed_while_large_messages_arrive() {
             (n, client.messages().store_large_with(message(n), progress).await)
         });
     }
-    // The client only knows what it has sent, so this is approximately in the middle of an upload.
+    // The client only knows what it has sent, so this is only approximately the middle of an upload.
     until("two MiB that are on their way", async || (sent.load(Ordering::SeqCst) > 2 * MIB as u64).then_some(())).await;
     let leader = cluster.leader();
     cluster.kill(leader);

@@ -1,11 +1,11 @@
-//! Linearizable reads that the leader answers without asking a quorum (`lease_reads`).
+//! Linearizable reads that the leader serves without contacting a quorum (`lease_reads`).
 
 use std::time::Duration;
 
 use meshstore::Error;
 use meshstore_test_support::processes::{Cluster, Settings, until};
 
-/// How many rounds to a quorum a node has made for reads.
+/// The metric that counts a node's quorum round trips for reads.
 const ROUNDS: &str = "read_index_seconds_count";
 const READS: usize = 20;
 
@@ -29,7 +29,7 @@ async fn the_leader_reads_locally_while_a_quorum_follows_it() {
         assert_eq!(cluster.node(id).pinned().state().get("key").await.unwrap().value, "value", "a follower");
         cluster.node(id).pause();
     }
-    // The lease ends by itself, and then nobody is left to ask.
+    // The lease expires, and then the leader has no quorum to confirm reads.
     let state = cluster.node(leader).pinned().with_deadline(Duration::from_secs(2)).state();
     until("the end of the lease", async || match state.get("key").await {
         Ok(_) => None,

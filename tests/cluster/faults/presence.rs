@@ -76,7 +76,7 @@ async fn a_node_that_is_cut_off_still_serves_paths() {
     assert_eq!(stale.topology().follow_paths("n1").await.unwrap().next_hop("n3").as_deref(), Some("n0"));
 }
 
-/// The test has one thread, which it blocks to keep the copy from following.
+/// The test has one thread, which it blocks so that the local copy of the graph falls behind.
 #[tokio::test]
 async fn paths_catch_up_with_changes_that_no_node_retains() {
     let cluster = fixture::start(1, &["limits.watch_mib=1"]);
@@ -120,7 +120,7 @@ async fn a_slow_disk_ends_no_presence_whose_renewals_arrive() {
     let presence = client.presence(MESH, "n0").ttl(ttl).join().await.unwrap();
     let renew = async {
         loop {
-            // Like any client, it gives up on an attempt that takes too long.
+            // Like any client, this one abandons an attempt that takes too long.
             let _ = client.clone().with_deadline(ttl / 3).leases().keep_alive(presence.lease()).await;
             tokio::time::sleep(ttl / 10).await;
         }

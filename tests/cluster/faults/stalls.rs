@@ -209,7 +209,7 @@ async fn assert_stall_reported(inside: InProcess, gate: &Gate, reason: &str) {
         async move { client.state().put("meanwhile", "2").await }
     });
     inside.wait_for_readyz(503, reason).await;
-    // These wait for apply. They must not hold up the threads that answer health checks.
+    // These calls wait for apply. They must not block the threads that serve health checks.
     let mut asking = JoinSet::new();
     for _ in 0..Handle::current().metrics().num_workers() {
         let cluster = inside.cluster.client().cluster();

@@ -12,7 +12,7 @@ use meshstore_test_support::processes::until;
 
 use crate::cluster::support::fixture;
 
-/// Time for the confirmation: long enough to kill and replace a leader.
+/// The confirmation timeout: long enough to kill and replace a leader.
 const WITHIN: Duration = Duration::from_secs(5);
 
 fn lab(nodes: &[&str]) -> Spec {
@@ -77,7 +77,7 @@ async fn a_change_that_is_confirmed_by_the_next_leader_stays() {
     let with_two = lab_topology(&client).await.unwrap();
     assert_eq!(with_two.nodes.len(), 2);
     cluster.restart(leader);
-    // The time for the confirmation passes without a rollback: the next entry of the history is the later change.
+    // The confirmation timeout passes without a rollback: the next entry of the history is the later change.
     let from = client.cluster().status(false).await.unwrap().log_time_ms;
     until("the time to pass in which it was to be confirmed", async || {
         client.state().put("time", "passes").await.ok()?;

@@ -278,7 +278,7 @@ async fn a_slow_watcher_is_reset_and_resynchronised() {
     }
 }
 
-/// A node that is behind may not know a new collection yet. A watch on it must wait instead of failing.
+/// A lagging node may not know a new collection yet. A watch on it must wait instead of failing.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_of_a_new_collection_begins_on_a_node_that_is_behind() {
     let mut cluster = Cluster::start(3, Settings::default()).await;

@@ -1,4 +1,4 @@
-//! Nodes with much data serve before they have read all of it, and keep their log short.
+//! Nodes with a lot of data serve before they have read all of it, and keep their log short.
 
 use std::fs;
 
@@ -31,8 +31,8 @@ async fn damage_found_while_a_node_serves_is_repaired_automatically() {
         .await;
     }
     cluster.terminate_all().await;
-    // Any single file may be a run that an interrupted compaction has merged already, and then removes without reading it again.
-    // Small files stay intact: they have no map, so the node reads them before it serves.
+    // Any single file may be a run that an interrupted compaction has merged already, and that is then removed without
+    // reading it again. Small files stay intact: they have no map, so the node reads them before it serves.
     let files = fs::read_dir(cluster.nodes[0].data.join("storage")).unwrap().map(|entry| entry.unwrap().path());
     for path in files.filter(|path| *path != path.with_extension("map") && path.with_extension("map").exists()) {
         let mut bytes = fs::read(&path).unwrap();

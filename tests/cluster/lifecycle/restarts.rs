@@ -41,7 +41,7 @@ async fn a_rolling_restart_loses_and_refuses_nothing() {
     verify_data(&cluster, &ledger, BYTES).await;
 }
 
-/// A new leader does not yet know how far the logs of the others are, but must still hand over when it is stopped.
+/// A new leader does not yet know its followers' log positions, but must still transfer leadership when it is stopped.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_stopped_right_after_its_election_transfers_leadership() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
@@ -115,7 +115,7 @@ async fn etcd_clients_do_not_see_the_state_from_before_a_restart() {
     others.iter().for_each(|other| cluster.node(*other).start());
     assert!(until("an answer", read).await.contains(r#""version":"2""#));
 
-    // Once it has caught up, it needs no quorum.
+    // Once the node has caught up, it serves this read without a quorum.
     cluster.node(id).ready().await;
     others.iter().for_each(|other| cluster.node(*other).kill());
     assert!(until("an answer without a quorum", read).await.contains(r#""version":"2""#));

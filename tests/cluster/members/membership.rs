@@ -185,7 +185,7 @@ async fn a_change_that_would_lose_the_quorum_is_refused() {
     settle(&cluster).await;
 }
 
-/// A new leader must first learn how far the logs of the others are before it can hand over the leadership.
+/// A new leader must first learn its followers' log positions before it can transfer leadership.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_can_transfer_leadership_at_once() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
@@ -223,7 +223,7 @@ async fn a_member_moves_to_another_address() {
     let taken = refused(client.cluster().update(4, Some(of_another), None).await);
     assert!(taken.contains("is the address of node 1"), "{taken}");
     let wrong = refused(client.cluster().update(3, Some(peer.clone()), None).await);
-    // Depending on whether node 4 has started already, it answers at this address, or nobody does.
+    // Depending on whether node 4 has started yet, either it responds at this address or nothing does.
     assert!(wrong.contains("node 3 cannot be reached at"), "{wrong}");
     until("node 4 to be where it is said to be", async || {
         client.cluster().update(4, Some(peer.clone()), Some(of_clients.clone())).await.ok()
@@ -262,8 +262,8 @@ async fn a_member_of_another_cluster_is_refused() {
     settle(&cluster).await;
 }
 
-/// The leader connects to the address that a joining node reports. If nobody answers, that may be a network problem, so the node
-/// may retry. If another node answers, the configuration is wrong, and the join is refused for good.
+/// The leader connects to the address that a joining node reports. If nothing responds, that may be a network problem,
+/// so the node may retry. If another node responds, the configuration is wrong, and the join is refused permanently.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_join_is_refused_if_the_node_is_not_reachable_at_its_address() {
     let mut cluster = Cluster::start(1, Settings::default()).await;

@@ -26,7 +26,7 @@ async fn a_node_is_ready_with_a_quorum_and_alive_without_one() {
     let path = home.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
     let mut cluster = Cluster::new(2, Settings::default());
-    // systemd names the process that has to feed its watchdog.
+    // systemd sets `WATCHDOG_PID` to the process that must ping the watchdog, so a wrapper does the same.
     let program = home.path().join("meshstore");
     let script = format!("#!/bin/sh\nWATCHDOG_PID=$$ exec '{}' \"$@\"\n", cluster.node(1).binary.display());
     std::fs::write(&program, script).unwrap();

@@ -1,4 +1,4 @@
-//! OpenTelemetry traces, as a collector of the test receives them by gRPC and by HTTP.
+//! OpenTelemetry traces, as a test collector receives them over gRPC and HTTP.
 
 use std::sync::{Arc, Mutex};
 
@@ -23,7 +23,7 @@ use tonic::transport::{Certificate, Identity, Server, ServerTlsConfig};
 const ENDPOINT: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
 const PUT: &str = "meshstore.v1.Mesh/PutState";
 
-/// The spans that have arrived, each with its node's id; that of a command is empty.
+/// The received spans, each with its node's id; the id is empty for spans from the CLI.
 #[derive(Clone, Default)]
 struct Collector(Arc<Mutex<Vec<(String, Span)>>>);
 
@@ -39,7 +39,7 @@ impl TraceService for Collector {
 }
 
 impl Collector {
-    /// Listens for a protocol. Returns the variables that lead a program here.
+    /// Listens for this protocol. Returns the environment variables that point an exporter at this collector.
     async fn listen(&self, protocol: &'static str) -> Vec<(&'static str, &'static str)> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let collector = self.clone();
@@ -104,7 +104,7 @@ async fn command(environment: &[(&str, &str)], arguments: &[&str]) -> String {
 }
 
 async fn traced(nodes: u64, environment: &[(&'static str, &'static str)]) -> Cluster {
-    // Long elections, since the spans of a test must come from the leader that it has seen.
+    // Long election timeouts, since the spans must come from the leader that the test has observed.
     let mut cluster =
         Cluster::new(nodes, Settings { raft: "election_min_ms = 2000\nelection_max_ms = 3000\n", storage: "" });
     for node in &mut cluster.nodes {

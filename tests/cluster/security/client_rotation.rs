@@ -55,7 +55,7 @@ async fn revoke(secured: &Secured, token: &str) {
     until_refused(secured, builder(secured).token(token)).await;
 }
 
-/// Puts a new token at `mounted/token` as Kubernetes does, by swapping a link, and revokes the previous one.
+/// Puts a new token at `mounted/token` as Kubernetes does, by swapping a symlink, and revokes the previous one.
 async fn rotate_token(secured: &Secured) -> String {
     let path = file(&secured.tls, "mounted/token");
     let previous = fs::read_to_string(&path);
@@ -121,7 +121,7 @@ async fn ongoing_client_operations_survive_a_token_rotation() {
     transaction.commit().await.unwrap();
     client.leases().keep_alive(lock.lease()).await.unwrap();
 
-    // Without a successor, the caller gets the node's reason.
+    // Without a replacement token, the caller gets the node's error.
     revoke(&secured, &read(&secured, "mounted/token")).await;
     let refusal = Error::Unauthenticated("the token is unknown here, or was revoked".into());
     assert_eq!(client.state().put("key", "value").await.unwrap_err(), refusal);
@@ -164,7 +164,7 @@ async fn a_certificate_is_replaced_before_it_expires() {
     })
     .await;
 
-    // The key comes only after the first certificate has expired.
+    // The new private key is written only after the first certificate has expired.
     let second = issue(&secured, 10 * LONG);
     fs::write(&cert, second.cert).unwrap();
     until_refused(&secured, builder(&secured).tls(Tls::from_file(secured.ca()).identity(first.cert, first.key))).await;

@@ -171,7 +171,7 @@ async fn a_message_that_is_too_large() {
     assert_eq!((value.version, value.value.len()), (2, 1 << 20));
 }
 
-/// Without a quorum, a node cannot answer linearizable reads, but it must end such calls with an error.
+/// Without a quorum, a node cannot serve linearizable reads, but it must end such calls with an error.
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_without_a_deadline_still_end_without_a_quorum() {
     let mut cluster = Cluster::start(3, Settings::default()).await;

@@ -53,7 +53,7 @@ impl Key {
         json!({ "kid": self.0.to_string(), "kty": "OKP", "crv": "Ed25519", "x": URL_SAFE_NO_PAD.encode(self.pair().public_key()) })
     }
 
-    /// A valid token of `service/cart`, but for these changes.
+    /// A valid token for `service/cart`, with these changes to its header and claims.
     pub fn sign(self, issuer: &str, header: &Value, claims: &Value) -> String {
         let header = changed(json!({ "alg": "EdDSA", "kid": self.0.to_string() }), header);
         let claims =
@@ -76,7 +76,7 @@ struct Site {
 }
 
 impl Issuer {
-    /// Starts one that lists `Key(1)`.
+    /// Starts an issuer that publishes `Key(1)`.
     pub async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
@@ -107,7 +107,7 @@ impl Issuer {
         key.sign(&self.url, &json!({}), claims)
     }
 
-    /// From now on it hangs up on every request.
+    /// Makes the issuer close the connection on every further request.
     pub fn fail(&self) {
         self.site.lock().unwrap().responses.clear();
     }
@@ -127,7 +127,7 @@ async fn serve(listener: TcpListener, site: Arc<Mutex<Site>>) {
         let path = head.split(' ').nth(1).unwrap_or_default();
         site.lock().unwrap().key_fetches += usize::from(path == "/keys");
         let response = site.lock().unwrap().responses.get(path).cloned().unwrap_or_default();
-        // A node hangs up on a response that is too long.
+        // A node closes the connection if the response is too long.
         let _ = stream.write_all(response.as_bytes()).await;
     }
 }

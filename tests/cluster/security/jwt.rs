@@ -1,4 +1,4 @@
-//! Tokens of other issuers: what is accepted, at every edge, and while keys change or the issuer fails.
+//! JWTs from external issuers: which are accepted, at every edge, and while keys change or the issuer fails.
 
 use std::{fs, time::Duration};
 
@@ -38,7 +38,7 @@ fn headers(token: &str) -> HeaderMap {
     HeaderMap::from_iter([(AUTHORIZATION, format!("Bearer {token}").parse().unwrap())])
 }
 
-/// The principal of a token and its roles, or why it has none.
+/// The principal and roles of a token, or why it is rejected.
 pub(super) fn outcome(security: &Security, token: &str) -> String {
     let outcome = match security.identify(&Proof::Encrypted, &headers(token)) {
         Ok(caller) => format!("is {} with [{}]", caller.principal, Vec::from_iter(caller.roles.clone()).join(", ")),
@@ -63,7 +63,7 @@ async fn put(secured: &Secured, edge: Edge, token: &str) -> Status {
     caller(secured, 0, edge, token).await.ask(&calls::put(edge, "key", 1)).await
 }
 
-/// Runs the command with a token. Returns its exit code, and all that it has printed.
+/// Runs the CLI with a token. Returns its exit code and all its output.
 fn command(secured: &Secured, token: &str, words: &str) -> (i32, String) {
     let token = secured.token_file("caller.jwt", token);
     let flags = ["--ca", &secured.ca(), "--token-file", &token, "--endpoints", &secured.cluster.endpoints().join(",")];
@@ -249,7 +249,7 @@ async fn group_roles_apply_at_every_edge_of_every_node() {
     done(&format!("kv commit {}", transaction.trim()));
     done("state get inside");
 
-    // The layer of documents evaluates rules itself, for the collections that a call reaches by references.
+    // The documents layer evaluates access rules itself, for the collections that a call reaches through references.
     done("broker declare shop.teas");
     done(r#"broker declare shop.orders --schema {"fields":{"tea":{"references":"teas"}}}"#);
     done(r#"doc insert shop.teas {"_id":"green"}"#);
@@ -299,7 +299,7 @@ async fn subjects_of_every_edge_appear_in_the_audit_trail() {
     assert_eq!(put(&secured, Edge::Grpc, &forged).await.code(), Code::Unauthenticated);
     assert_eq!(command(&secured, &token("shop:last"), "whoami").0, 0);
     let mut recorded = secured.audited_identities_before("service/last").await;
-    // An hour may have begun during a call.
+    // An identity is audited again if a new hour begins during a call.
     recorded.dedup();
     assert_eq!(recorded, expected);
 }

@@ -10,7 +10,7 @@ mod spiffe;
 mod svids;
 pub mod tls;
 
-/// Checks that each text contains what is expected of it, and names all that do not.
+/// Checks that each text contains its expected substring, and reports all that do not.
 #[track_caller]
 fn assert_outcomes(outcomes: impl IntoIterator<Item = (String, &'static str)>) {
     let wrong: Vec<_> = outcomes.into_iter().filter(|(found, expected)| !found.contains(expected)).collect();

@@ -1,4 +1,4 @@
-//! SPIFFE certificates of clients and nodes, and their rotation. Most tests use plain gRPC, which repeats no call.
+//! SPIFFE certificates of clients and nodes, and their rotation. Most tests use plain gRPC, which does not retry.
 
 use std::{fs, sync::Arc, time::Duration};
 
@@ -52,7 +52,7 @@ fn of_svids(count: u64, prod: &Authority) -> Secured {
     secured
 }
 
-/// The name `mesh` is for plain clients. Nodes are called by their IP addresses, which the SVIDs lack.
+/// The name `mesh` is for plain clients. Nodes are dialled by IP address, which the SVIDs do not contain.
 fn issue_to_nodes(secured: &Secured, ca: &Authority) {
     for node in &secured.cluster.nodes {
         let name = SanType::DnsName("mesh".try_into().unwrap());
@@ -72,7 +72,7 @@ fn channel(address: &str, host: &str, ca: &str, svid: &Svid) -> Channel {
     Channel::from_shared(format!("https://{address}")).unwrap().tls_config(tls).unwrap().connect_lazy()
 }
 
-/// To the first node of a cluster with its own CA.
+/// Connects to the first node of a cluster that has its own CA.
 fn channel_to(secured: &Secured, svid: &Svid) -> Channel {
     channel(&secured.cluster.nodes[0].client, "127.0.0.1", &fs::read_to_string(secured.ca()).unwrap(), svid)
 }
@@ -234,7 +234,7 @@ async fn a_client_is_made_to_reconnect_and_its_streams_end_with_its_certificate(
     })
     .await;
     assert_outcomes([(end.await.message().into(), "the client's certificate has expired, on")]);
-    // Only a new handshake leads to this text.
+    // Only a new handshake produces this error text.
     until("a new connection", async || who_am_i(channel.clone()).await.contains("which has expired").then_some(()))
         .await;
 }
@@ -307,7 +307,7 @@ async fn nodes_rotate_their_svids_and_their_ca_without_a_failed_call() {
             until("the new SVID", async || node.log().contains("certificates were reloaded").then_some(())).await;
         }
         fs::write(&bundle, new.bundle()).unwrap();
-        // They are cut together with the old connections between the nodes.
+        // The watches end when the old connections between the nodes are closed.
         futures_util::future::join_all(watches).await;
     };
     let load = async {

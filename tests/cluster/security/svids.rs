@@ -33,12 +33,12 @@ fn valid_for(lifetime: Duration) -> CertificateParams {
 }
 
 impl Authority {
-    /// One without a SPIFFE ID, like an upstream CA.
+    /// A CA without a SPIFFE ID, like an upstream CA.
     pub fn new(name: &str) -> Self {
         Self::with(name, |_| {})
     }
 
-    /// One whose SPIFFE ID names its trust domain.
+    /// A CA whose SPIFFE ID names its trust domain.
     pub fn of_domain(name: &str) -> Self {
         Self::with(name, |params| params.subject_alt_names = vec![uri(&format!("spiffe://{name}"))])
     }
@@ -56,7 +56,7 @@ impl Authority {
         self.0.pem()
     }
 
-    /// An SVID for an hour, without a host name.
+    /// An SVID that is valid for an hour, without a host name.
     pub fn svid(&self, id: &str) -> Svid {
         self.svid_with(id, |_| {})
     }

@@ -1,4 +1,4 @@
-//! Clusters with TLS: keys and tokens made by `meshstore security`, access with the command line, and replaced files.
+//! Clusters with TLS: keys and tokens made by `meshstore security`, access with the CLI, and replaced files.
 
 use std::{
     fs::{
@@ -30,13 +30,13 @@ use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
 
 use crate::cluster::monitoring::health::channel;
 
-/// A cluster with TLS, and the directory of its certificate authority.
+/// A cluster with TLS, and the directory of its CA.
 pub struct Secured {
     pub cluster: Cluster,
     pub tls: PathBuf,
 }
 
-/// Runs the command. Returns the exit code, standard output and standard error.
+/// Runs the CLI. Returns the exit code, standard output and standard error.
 fn run(words: &[&str]) -> (i32, String, String) {
     let mut command = Command::new(binary());
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("MESHSTORE_")) {
@@ -96,14 +96,15 @@ impl Secured {
         secured
     }
 
-    /// Writes a value with the command line and these flags.
+    /// Writes a value with the CLI and these flags.
     fn put(&self, flags: &[&str]) -> (i32, String, String) {
         let endpoints = self.cluster.endpoints().join(",");
         let ask = ["--endpoints", &endpoints, "--timeout", "5s", "state", "put", "key", "value"];
         run(&[flags, &ask].concat())
     }
 
-    /// Checks that the service `billing`, which these flags authenticate, may not write yet, and then grants it that.
+    /// Checks that the service `billing`, which these flags authenticate, may not write yet, and then grants it write
+    /// access.
     fn allow(&self, flags: &[&str]) {
         let (code, _, stderr) = self.put(flags);
         assert!(code == 5 && stderr.contains("meshstore policy grant service/billing write 'state:key'"), "{stderr}");

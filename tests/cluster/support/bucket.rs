@@ -67,7 +67,7 @@ impl Bucket {
         Self { endpoint, directory, server }
     }
 
-    /// The URL of a backup location, as for the command line.
+    /// The URL of a backup location, as the CLI accepts it.
     pub fn location(&self, prefix: &str) -> String {
         format!("s3://backups/{prefix}?endpoint={}", self.endpoint)
     }
@@ -77,7 +77,7 @@ impl Bucket {
         [("AWS_ACCESS_KEY_ID", KEY), ("AWS_SECRET_ACCESS_KEY", SECRET)]
     }
 
-    /// The path of the file with an object.
+    /// The path of the file that stores an object.
     pub fn object(&self, name: &str) -> PathBuf {
         self.directory.path().join("backups").join(name)
     }

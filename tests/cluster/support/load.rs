@@ -31,9 +31,9 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WriteOutcome {
     Acknowledged,
-    /// It may have been made.
+    /// The write may have been applied.
     Unknown(Error),
-    /// It certainly was not made.
+    /// The write was certainly not applied.
     Refused(Error),
 }
 

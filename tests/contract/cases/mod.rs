@@ -55,7 +55,7 @@ macro_rules! table_cases {
 }
 use table_cases;
 
-/// A lifetime that a case waits out, in simulated time.
+/// A TTL that a case waits to expire, in simulated time.
 pub const SHORT_TTL: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// A name that no other case and no other run uses, so that cases can share a running cluster.

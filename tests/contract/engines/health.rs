@@ -1,4 +1,4 @@
-//! What operators see of a mesh, damped links, and drains.
+//! Mesh health as operators see it, link damping, and drains.
 
 use meshstore::client::{
     Quota,

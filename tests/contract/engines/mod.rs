@@ -1,4 +1,5 @@
-//! What the store does for running engines, in simulated time. `tests/engines` drives the runners of all languages through faults.
+//! The store's support for running engines, in simulated time. `tests/engines` drives the runners of all languages
+//! through faults.
 
 mod health;
 mod requests;
@@ -101,7 +102,7 @@ impl Lab {
     }
 }
 
-/// An engine whose handler only records. Dropping it is a crash.
+/// An engine whose handler only records messages. Dropping it simulates a crash.
 #[derive(Debug)]
 struct Running {
     engine: EngineRunner,

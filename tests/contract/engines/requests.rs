@@ -66,7 +66,7 @@ fn a_reply_wakes_its_call_and_a_repeated_call_sends_nothing() {
             ..Default::default()
         };
         for _ in 0..3 {
-            // In simulated time, and before the call would look again by itself.
+            // The timeout is in simulated time, and shorter than the call's polling interval.
             let response = timeout(SECOND * 2 / 5, wire.request(request.clone())).await.unwrap().unwrap();
             assert_eq!(response.get_ref().state(), State::Replied);
             sleep(20 * SECOND).await;
@@ -140,7 +140,7 @@ fn a_failing_handler_fails_a_request_and_makes_a_message_a_dead_letter() {
     });
 }
 
-// In real time, since a simulation ends with the first panic.
+// Runs in real time, since a simulation ends at the first panic.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_panic_of_the_handler_is_a_failure() {
     let nodes = Nodes::start(1, "memory").await;

@@ -1,4 +1,4 @@
-//! Which of several processes may be a node.
+//! Which of several engine processes may act as a node.
 
 use meshstore::client::run::{Service, StopReason};
 use meshstore_api::proto::v1::{StartEngineRequest, presence_client::PresenceClient};
@@ -20,7 +20,7 @@ fn no_join_displaces_a_successor() {
         };
         assert_eq!(start(first(0)).await, Err(Code::InvalidArgument));
         let rejoin = StartEngineRequest { previous_token: start(first(1)).await.unwrap(), ..first(1) };
-        // The second stands for a retry after a lost response.
+        // The second call simulates a retry after a lost response.
         for _ in 0..2 {
             start(rejoin.clone()).await.unwrap();
         }

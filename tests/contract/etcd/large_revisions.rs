@@ -11,7 +11,7 @@ use tonic::Streaming;
 use super::{Etcd, all, delete, next, put};
 
 const SMALL_KEYS: usize = 300;
-/// With their copies in the history, they exceed what apply keeps in memory.
+/// Together with their copies in the history, this many large values exceed what apply keeps in memory.
 const LARGE_KEYS: usize = 18;
 const LARGE_BYTES: usize = 1_000_000;
 
@@ -119,13 +119,13 @@ async fn a_large_deletion_reaches_live_and_resumed_watchers_whole() {
     }
     let live = Watchers::after(&nodes, before).await;
 
-    // The range reads what the transaction has deleted so far.
+    // The range request sees the transaction's earlier deletion.
     let deleted = etcd.txn(vec![delete("k", "m"), all().into()]).await.unwrap();
     let Some(wire::response_op::Response::ResponseRange(left)) = &deleted.responses[1].response else { panic!() };
     assert_eq!(left.count, 0);
     let deleted_at = deleted.header.unwrap().revision;
     let recent = Watchers::after(&nodes, before).await;
-    // This pushes the deletion out of the recent changes.
+    // This evicts the deletion from the node's recent changes.
     etcd.put(put("later", "v")).await.unwrap();
     let resumed = Watchers::after(&nodes, before).await;
     for watchers in [live, recent, resumed] {

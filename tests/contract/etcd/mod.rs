@@ -1,5 +1,5 @@
-//! etcd's API where it meets the rest of the store, and where it has limits of its own. That it answers like etcd is tested
-//! against a real one, in `tests/etcd`.
+//! Tests how the etcd API interacts with the rest of the store, and its own limits. `tests/etcd` compares its responses
+//! with those of a real etcd.
 
 mod large_revisions;
 mod users;
@@ -29,7 +29,7 @@ struct Etcd {
 }
 
 impl Etcd {
-    /// At the last node, once the cluster is ready.
+    /// Connects to the last node, once the cluster is ready.
     async fn of(nodes: &Nodes) -> Self {
         nodes.ready().await;
         Self::at(nodes.endpoints.last().unwrap())
@@ -97,7 +97,7 @@ impl Etcd {
         self.call::<wire::LeaseGrantResponse>(path::GRANT, grant).await.unwrap().id
     }
 
-    /// A watch of all keys that has begun.
+    /// Starts a watch of all keys, and waits until it is established.
     async fn watch(&self, start_revision: i64) -> Streaming<wire::WatchResponse> {
         let RangeRequest { key, range_end, .. } = all();
         let create = wire::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
@@ -204,7 +204,7 @@ async fn a_lease_holds_many_small_keys_or_few_large_ones() {
     for n in 0..116 {
         etcd.put(large(n)).await.unwrap();
     }
-    // A write of our own counts the lease anew, and must not forget the large values.
+    // A write through the native API recomputes the lease's size, and must still count the large values.
     nodes.client().connect().await.unwrap().with_lease(few.cast_unsigned()).state().put("ours", "").await.unwrap();
     assert!(etcd.put(large(116)).await.unwrap_err().message().contains("is full"));
     let before = etcd.range(0).await.unwrap();
@@ -246,10 +246,10 @@ async fn a_streamed_range_equals_a_unary_range() {
         RangeRequest { limit: 6, keys_only: true, ..all() },
     ];
     for request in requests {
-        // A response that must be sorted is made in one piece. This order is that of the keys.
+        // A response that must be sorted is built in one piece. Here, creation order equals key order.
         let by_creation = RangeRequest { sort_target: 2, sort_order: 1, ..request.clone() };
         let whole: wire::RangeResponse = etcd.call(path::RANGE, by_creation).await.unwrap();
-        // The node's own jobs may take a revision between two reads.
+        // The node's background jobs may create a revision between two reads.
         let is_same = |other| whole == wire::RangeResponse { header: whole.header, ..other };
         assert!(is_same(etcd.call(path::RANGE, request.clone()).await.unwrap()), "{request:?}");
         let mut chunks: Streaming<wire::RangeStreamResponse> = etcd.stream(path::RANGE_STREAM, [request.clone()]).await;
@@ -344,7 +344,7 @@ async fn history_is_retained_until_it_is_compacted() {
     }
     assert_eq!(etcd.range(first).await.unwrap().kvs[0].value, "first");
     assert_eq!(next(&mut etcd.watch(1).await).await.events[0].kv.as_ref().unwrap().value, "first");
-    // The node's own jobs take revisions, too, so not every one has an event.
+    // The node's background jobs create revisions too, so not every revision has an event.
     let revision = written[4];
     etcd.call::<wire::Done>(path::COMPACT, wire::CompactionRequest { revision, physical: false }).await.unwrap();
     assert!(errors::COMPACTED.is(&etcd.range(first).await.unwrap_err()));
@@ -352,7 +352,7 @@ async fn history_is_retained_until_it_is_compacted() {
     assert_eq!((ended.canceled, ended.compact_revision), (true, revision));
     let mut watch = etcd.watch(ended.compact_revision).await;
     assert_eq!(next(&mut watch).await.events[0].kv.as_ref().unwrap().mod_revision, ended.compact_revision);
-    // No event could describe this.
+    // No etcd event can describe clearing the namespace, so the watch is cancelled.
     let last = etcd.put(put("k", "last")).await.unwrap();
     let cleared = client.kv("etcd").clear().await.unwrap().revision.cast_signed();
     let ended = loop {

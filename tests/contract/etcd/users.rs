@@ -1,4 +1,4 @@
-//! What `auth enable` means for our own API. What it means for etcd's is compared with a real one.
+//! The effect of `auth enable` on the native API. Its effect on the etcd API is compared with a real etcd.
 
 use std::time::Duration;
 

@@ -101,12 +101,12 @@ fn transactions() -> Json {
     json!({ "handle": "transactions" })
 }
 
-/// The package has no empty name for this namespace.
+/// The package does not accept the empty name for the default namespace.
 fn or_default(name: &str) -> &str {
     if name.is_empty() { "default" } else { name }
 }
 
-/// The handle of the namespace that options name.
+/// The handle of the namespace that `$options` names.
 macro_rules! at {
     ($options:ident) => {
         values(&$options.namespace, $options.transaction.as_deref())

@@ -13,13 +13,13 @@ def _status_row(output: str) -> str:
 
 
 def _hashes(output: str) -> str:
-    """All members must have the same."""
+    """Masks the hashes, and appends the number of distinct ones: all members must have the same hash."""
     different = len(set(re.findall(r"\d+$", output, re.MULTILINE)))
     return re.sub(r"\d+", "N", output) + f"{different} different\n"
 
 
 def _members(output: str) -> str:
-    """They are ordered by their ids."""
+    """Masks the names and ignores the order, since members are sorted by id."""
     return in_any_order(re.sub(r"node-\d", "NAME", output))
 
 
@@ -88,7 +88,10 @@ def _settings(output: str) -> str:
 
 
 def _when_ready(shell: Shell, line: str) -> None:
-    """Repeats a command that is refused until the new node is up, or has caught up. Only the last time is written down."""
+    """Retries a command that is refused until the new node is up, or has caught up.
+
+    Only the last attempt is recorded.
+    """
 
     def succeeds() -> bool:
         shell.run(line, shape=_settings)
@@ -98,7 +101,7 @@ def _when_ready(shell: Shell, line: str) -> None:
 
 
 def _list(shell: Shell, line: str) -> None:
-    """A linearizable read first, so that the node knows of the last change."""
+    """Does a linearizable read first, so that the node has applied the last change."""
     shell.quiet("get nothing")
     shell.run(line, shape=_members)
 

@@ -14,9 +14,9 @@ from commands.shell import Shell
 from servers import PATIENCE, environment, fetch, until
 
 BINARY_KEYS = [b"\0", b"\0\0", b"a\0b", b"a\xff", b"\x80\xfe", b"\xff", b"\xff\xff", b"k" * 1024, "é✓".encode()]
-# Ids and times to live.
+# Lease ids and their TTLs.
 LEASES = {7: 3_600, 2**63 - 1: 86_400, -5: 7_200}
-# The exit code for sides that differ.
+# The exit code when source and target differ.
 UNMET = 5
 
 
@@ -110,7 +110,10 @@ def _fill(source: Shell, large: int) -> int:
 
 
 def _interrupt(copy: Copy) -> int:
-    """Kills a copy once it has written some of the keys. Returns how many keys had arrived by then; rarely that is all."""
+    """Kills a copy once it has written some of the keys.
+
+    Returns how many keys had arrived by then; occasionally all have.
+    """
     with copy.started() as process:
         until("the first keys", lambda: _count(copy.target) > 1_000 or process.poll() is not None)
     return _count(copy.target)
@@ -143,7 +146,7 @@ def _changes(copy: Copy) -> None:
 
 
 def _too_large(copy: Copy) -> None:
-    """Values beyond our default limit, and beyond any."""
+    """Tests values above meshstore's default size limit, and above its maximum."""
     _put(copy.source, {b"too/large": bytes(1_600 << 10)})
     copy.run("--prefix=too/", code=1, says="request_kib")
     _put(copy.source, {b"too/large": bytes(3_100 << 10)})
@@ -151,7 +154,7 @@ def _too_large(copy: Copy) -> None:
 
 
 def _snapshot(ours: Shell) -> None:
-    """etcdctl's file is a backup, with the history. The restore raises the revision."""
+    """The file from `etcdctl snapshot save` is a backup that includes the history. Restoring it raises the revision."""
     first = ours.ask("put saved 1")["header"]["revision"]
     ours.quiet("put saved 2")
     ours.quiet("snapshot save saved.db")

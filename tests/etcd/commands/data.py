@@ -107,7 +107,7 @@ def leases(shell: Shell) -> None:
 
 def expiry(shell: Shell) -> None:
     def is_attached() -> bool:
-        """On a loaded machine a lease may end before it is used."""
+        """Tries to attach a key to a new lease. On a loaded machine, the lease may expire before it is used."""
         shell.names["start"] = shell.revision() + 1
         return shell.attempt(f"put e 1 --lease={shell.quiet('lease grant 2').split()[1]}")[0] == 0
 
@@ -171,7 +171,7 @@ def elections(shell: Shell) -> None:
 
 
 def mirror(shell: Shell) -> None:
-    """From the cluster to a real etcd, and back."""
+    """Mirrors from the cluster to a real etcd, and back."""
     with servers.etcd(shell.tools) as other:
         far = Shell(shell.tools, other, False, other.nodes, names=shell.names, transcript=shell.transcript)
         _mirror(shell, far, "out")
@@ -194,7 +194,7 @@ def _mirror(source: Shell, target: Shell, name: str, restarted: Sequence[servers
     source.names["target"] = target.nodes[0].client
     source.quiet("txn", f"\nput {name}/a 1\nput {name}/b 2\n\n\n")
     line = f"make-mirror --prefix={name}/ --dest-prefix=copy-{name}/ {{target}}"
-    # It prints a count twice a minute.
+    # `make-mirror` prints a count twice a minute.
     with source.background(line, lambda output: re.sub(r"(?m)^\d+\n", "", output)):
         until("the first copy", lambda: target.quiet(f"get copy-{name}/b"))
         source.quiet(f"del {name}/a")

@@ -13,7 +13,7 @@ GRANTS = {"alice": "write", "bob": "read", "eve": None}
 
 
 def _enter_at_ours(cluster: Cluster) -> dict[str, str]:
-    """Returns the token of each user."""
+    """Creates the users in meshstore, and returns the token of each."""
     admin = ["--ca=tls/ca.crt", "--token-file=tls/admin.token"]
     tokens = {}
     for name, permission in GRANTS.items():
@@ -26,7 +26,7 @@ def _enter_at_ours(cluster: Cluster) -> dict[str, str]:
 
 
 def _enter_at_etcd(shell: Shell, tokens: dict[str, str]) -> None:
-    """A certificate names its user as `service/NAME`."""
+    """Creates the users in etcd, each also as `service/NAME`, which is how a certificate names its user."""
     for name, permission in GRANTS.items():
         shell.quiet(f"role add {name}")
         for user in (name, f"service/{name}"):
@@ -45,7 +45,10 @@ def _certificate(tls: Path, name: str) -> list[str]:
 
 @contextmanager
 def sides(tools: Path, binary: Path) -> Iterator[tuple[Shell, Shell]]:
-    """etcd and ours. Since etcd either demands certificates or ignores them, there is a second etcd that demands them."""
+    """Starts etcd and meshstore.
+
+    Since etcd either requires client certificates or ignores them, a second etcd requires them.
+    """
     # etcdctl 3.5.1 does not speak TLS 1.3.
     with servers.meshstore(binary, tls=True, settings=["tls.allow_1_2=true"]) as ours:
         tls = ours.directory / "tls"
@@ -90,7 +93,7 @@ def passwords(shell: Shell) -> None:
         user grant-role dora root --user={root}:{admin}
         get a --user=dora:secret
     """)
-    # Our etcd has no TLS between its members.
+    # The etcd under test has no TLS between its members.
     shell.run("member list --user=eve:{eve}", shape=lambda output: output.replace("node-1, http:", "node-1, https:"))
     shell.run("txn --user=bob:{bob} # reads", 'value("a") = "1"\n\nget a\n\n\n')
     shell.run("txn --user=bob:{bob} # could write", 'value("a") = "1"\n\nget a\n\nput a 3\n\n')
@@ -101,7 +104,7 @@ def passwords(shell: Shell) -> None:
 
 
 def _common_name_certificate(tls: Path, directory: Path, name: str) -> list[str]:
-    """One with no other name, as kubeadm makes them."""
+    """Creates a certificate with only a common name, as kubeadm does."""
     file = directory / name
     command = ["openssl", "req", "-x509", "-nodes", "-newkey=ec", "-pkeyopt=ec_paramgen_curve:prime256v1"]
     command += [f"-CA={tls}/ca.crt", f"-CAkey={tls}/ca.key", f"-out={file}.crt", f"-keyout={file}.key"]

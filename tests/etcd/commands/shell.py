@@ -1,4 +1,4 @@
-"""Runs etcdctl against one cluster, and writes down what it prints, with ids, revisions, sizes and times masked."""
+"""Runs etcdctl against one cluster, and records its output, with ids, revisions, sizes and times masked."""
 
 import json
 import re
@@ -54,7 +54,7 @@ class Shell:
         return replace(self, flags=[*self.flags, *flags])
 
     def run(self, line: str, given: str = "", shape: Callable[[str], str] = str) -> str:
-        """Runs a command with `given` as its input, and writes down its masked output after `shape`."""
+        """Runs a command with `given` as its input, and records its masked output after `shape`."""
         code, output = self.attempt(line, given)
         self.note(line, shape(self._masked(output)) + (f"exit {code}\n" if code else ""))
         return output
@@ -64,7 +64,7 @@ class Shell:
             self.run(line.strip())
 
     def quiet(self, line: str, given: str = "") -> str:
-        """Runs a command that only prepares or looks, and must succeed."""
+        """Runs a setup or inspection command, which must succeed."""
         code, output = self.attempt(line, given)
         if code != 0:
             raise RuntimeError(f"etcdctl {line}: {output}")
@@ -94,7 +94,7 @@ class Shell:
 
     @contextmanager
     def background(self, line: str, shape: Callable[[str], str] = str) -> Iterator["Running"]:
-        """Runs a command during the block, and writes down what it has printed by its end."""
+        """Runs a command in the background during the block, and records its output when the block ends."""
         with tempfile.NamedTemporaryFile(dir=self.cluster.directory) as file:
             process = subprocess.Popen(
                 self._command(line), stdin=subprocess.PIPE, stdout=file, stderr=file, env=environment()
@@ -122,7 +122,7 @@ class Shell:
 
 @dataclass
 class Running:
-    """A command that goes on."""
+    """A command that runs in the background."""
 
     process: subprocess.Popen[bytes]
     file: Path
@@ -131,7 +131,7 @@ class Running:
         return self.file.read_text(errors="backslashreplace")
 
     def wait_for(self, text: str, times: int = 1) -> None:
-        """Also returns if the command ends; its output then tells why."""
+        """Waits for the text to be printed. Also returns if the command exits; its output then shows why."""
         try:
             until(repr(text), lambda: self.output().count(text) >= times or self.process.poll() is not None)
         except TimeoutError as error:

@@ -1,4 +1,7 @@
-"""The parts of `compare.py`. Requests and answers are dictionaries, in the form that etcd's JSON gateway gives them."""
+"""The parts of `compare.py`.
+
+Requests and responses are dictionaries, in the form that etcd's JSON gateway gives them.
+"""
 
 from typing import Any
 

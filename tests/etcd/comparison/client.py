@@ -1,4 +1,4 @@
-"""Calls one server through its JSON gateway or over gRPC. Both ways take and give the same dictionaries."""
+"""Calls one server through its JSON gateway or over gRPC. Both transports accept and return the same dictionaries."""
 
 import functools
 import http.client
@@ -90,7 +90,7 @@ class Stream:
 
 
 class Client:
-    """The connections to one address. An error is an answer with `code` and `message`."""
+    """The connections to one address. An error is a response with `code` and `message`."""
 
     def __init__(self, address: str) -> None:
         self._address = address
@@ -116,7 +116,7 @@ class Client:
             return _failure(error)
 
     def gateway(self, path: str, request: Message | str) -> Message:
-        """Sends a string as it is. The answer has the HTTP status in `http`, unless that is 200."""
+        """Sends a request; a string is sent verbatim. The response has the HTTP status in `http`, unless it is 200."""
         self._http.request(
             "POST", f"/v3/{path}", (request if isinstance(request, str) else json.dumps(request)).encode()
         )

@@ -1,4 +1,4 @@
-"""Generates requests. They use few keys and leases, and what etcd has answered so far, so that they meet each other."""
+"""Generates requests. They use few keys and leases, and etcd's earlier responses, so that they interact."""
 
 import base64
 import random
@@ -79,7 +79,7 @@ def puts_and_deletes_a_key(branch: list[Message]) -> bool:
 
 
 class Generator:
-    """See the module's text. `now` and `compacted` are revisions of etcd."""
+    """The request generator. `now` and `compacted` are etcd revisions."""
 
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)
@@ -92,7 +92,7 @@ class Generator:
         return self.random.random() < share
 
     def observe(self, answer: Message) -> None:
-        """Remembers the keys that etcd has shown."""
+        """Remembers the keys that etcd has returned."""
         self._seen.update((found["key"], found) for found in answer.get("kvs", []) if "value" in found)
 
     def request(self) -> tuple[str, Message]:
@@ -127,7 +127,7 @@ class Generator:
         )
 
     def revision(self) -> int:
-        """Mostly one that is kept, and else one at an edge."""
+        """Picks a revision: usually a retained one, otherwise a boundary value."""
         if self.chance(0.7):
             return self.random.randint(max(self.compacted, 1), self.now)
         edges = [self.compacted - 1, self.compacted, self.compacted + 1, self.now, self.now + 1, self.now + 1000]
@@ -181,8 +181,8 @@ class Generator:
     def _inner_range(self) -> Message:
         """Leaves out two things that are known to differ inside a transaction.
 
-        etcd 3.5.1 calls a negative revision compacted, though it means the present. And for us a key that the transaction has
-        put is later than any bound in the future.
+        etcd 3.5.1 reports a negative revision as compacted, though it means the current revision. And in meshstore a
+        key that the transaction has put is later than any bound in the future.
         """
         request = self._range()
         if request.get("revision", 0) < 0:
@@ -203,7 +203,7 @@ class Generator:
         return self._span(0.25) | self._some(prev_kv=(0.5, lambda: True))
 
     def _grant(self) -> Message:
-        """No lease runs out during a comparison."""
+        """Generates a lease grant whose TTL outlasts the comparison."""
         return {
             "ID": self.random.choice(LEASES),
             "TTL": self.random.choice([86_400, 100_001, 2_592_000, 9_000_000_001]),
@@ -236,7 +236,7 @@ class Generator:
         }
 
     def _harmless_txn(self) -> Message:
-        """A branch that puts and deletes a key is never taken: etcd might apply what we refuse."""
+        """A branch that puts and deletes a key is never taken: etcd might apply what meshstore refuses."""
         txn = self._txn(0)
         for branch in (txn["success"], txn["failure"]):
             if puts_and_deletes_a_key(branch):

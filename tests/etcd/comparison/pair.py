@@ -1,7 +1,7 @@
-"""Sends one request to both sides, and compares the answers.
+"""Sends one request to both sides, and compares the responses.
 
-Ids are left out, and our revisions are translated. Beyond that, answers may differ only as `Pair.allow` is told, here and in
-`watches.py`. Each such case is counted, and printed in the end.
+Ids are ignored, and meshstore's revisions are translated. Any other difference must be declared with `Pair.allow`, here
+or in `watches.py`. Each such case is counted, and printed at the end.
 """
 
 import itertools
@@ -26,7 +26,7 @@ def revision_of(answer: Message) -> int:
 
 
 def without_ids(answer: Message) -> Message:
-    """The ids and the term in the header only have to be there."""
+    """Masks the ids and the term in the header, which only have to be present."""
     if "result" in answer:
         return answer | {"result": without_ids(answer["result"])}
     if "header" not in answer:
@@ -35,7 +35,7 @@ def without_ids(answer: Message) -> Message:
 
 
 def shown(message: object) -> str:
-    """JSON in which long strings are cut."""
+    """Formats a message as JSON, with long strings truncated."""
 
     def cut(value: Any) -> Any:
         if isinstance(value, dict):
@@ -48,7 +48,7 @@ def shown(message: object) -> str:
 
 
 def _ties(answer: Message, field: str) -> list[object]:
-    """The groups of keys that sort equally. If a limit may have cut the last one, it has any of its keys."""
+    """The groups of keys that sort equally. If a limit may have truncated the last group, its keys are masked."""
     groups = [list(group) for _, group in itertools.groupby(answer.get("kvs", []), lambda found: found.get(field))]
     if answer.get("more") and groups:
         groups[-1] = [{"key": "", field: found.get(field)} for found in groups[-1]]
@@ -56,12 +56,12 @@ def _ties(answer: Message, field: str) -> list[object]:
 
 
 class Pair:
-    """A real etcd and a node of ours, both empty at first."""
+    """A real etcd and a meshstore node, both initially empty."""
 
     def __init__(self, theirs: Client, ours: Client) -> None:
         self.theirs = theirs
         self.ours = ours
-        # Our first write turns the feature on, which takes a revision even if that write changes nothing.
+        # meshstore's first write enables the feature, which creates a revision even if that write changes nothing.
         self.revisions = Revisions(revision_of(ours.grpc("kv/deleterange", EVERYTHING)))
         self._thread = ThreadPoolExecutor(1)
         self.outcomes: Counter[str] = Counter()
@@ -71,7 +71,7 @@ class Pair:
         self.allowed[reason] += 1
 
     def call(self, path: str, request: Message, over_grpc: bool) -> Message:
-        """Returns etcd's answer."""
+        """Sends a request to both sides, compares the responses, and returns etcd's."""
         send = Client.grpc if over_grpc else Client.gateway
         meanwhile = self._thread.submit(send, self.theirs, path, request)
         ours = send(self.ours, path, self.revisions.to_ours(request))
@@ -101,7 +101,7 @@ class Pair:
             raise DifferenceError(f"kv/range {body}", shown(expected), shown(found))
 
     def check_future(self) -> None:
-        """Translated requests keep far from our next revision, so this one asks for it."""
+        """Checks a read at meshstore's next revision, which translated requests never come near."""
         following = revision_of(self.ours.grpc("kv/range", {"key": "YQ=="})) + 1
         request = {"key": "YQ==", "revision": following}
         ours = self.ours.grpc("kv/range", request)
@@ -119,14 +119,14 @@ class Pair:
             raise DifferenceError(f"{asked}{shown(request)}; the revisions do not fit", shown(theirs), shown(ours))
 
     def _adopt(self, reason: str, theirs: Message, ours: Message, *fields: str) -> None:
-        """Lets some fields of our answer count as etcd's."""
+        """Copies these fields from etcd's response into ours, and counts any difference as allowed."""
         different = [name for name in fields if name in theirs and name in ours and theirs[name] != ours[name]]
         if different:
             self.allow(reason)
             ours.update((name, theirs[name]) for name in different)
 
     def _reconcile(self, path: str, request: Message, theirs: Message, ours: Message) -> None:
-        """Removes the differences that are allowed from our answer."""
+        """Removes the allowed differences from our response."""
         if path == "kv/range":
             self._range(request, theirs, ours)
         elif path == "kv/txn" and ours in (DUPLICATE, DUPLICATE_AT_GATEWAY) and "code" not in theirs:
@@ -139,7 +139,7 @@ class Pair:
         elif path == "lease/timetolive":
             self._unordered("keys", "unspecified: the order of a lease's keys", theirs, ours)
             granted = int(theirs.get("grantedTTL", 0))
-            # A lease lasts a day at least, and a comparison less than half of one.
+            # A lease lasts at least a day, and a comparison less than half a day.
             if all(granted - 43_200 < int(answer.get("TTL", 0)) <= granted > 0 for answer in (theirs, ours)):
                 self._adopt("unspecified: the seconds that a lease has left", theirs, ours, "TTL")
         elif path == "lease/leases":
@@ -152,7 +152,7 @@ class Pair:
     def _range(self, request: Message, theirs: Message, ours: Message) -> None:
         field = TIED.get(request.get("sort_target", ""))
         if field and _ties(theirs, field) == _ties(ours, field):
-            # A key that both sides have chosen must be the same in both.
+            # A key that both sides return must be identical in both responses.
             chosen = {found["key"]: found for found in theirs.get("kvs", [])}
             if all(chosen.get(found["key"], found) == found for found in ours.get("kvs", [])):
                 self._adopt("unspecified: the order of ties in a sort", theirs, ours, "kvs")

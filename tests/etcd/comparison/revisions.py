@@ -1,6 +1,6 @@
-"""The map between etcd's revisions and ours, which also grow with leases, compactions and the store's own jobs.
+"""The map between etcd's revisions and ours, which also grow with leases, compactions and the store's background jobs.
 
-Requests are generated with etcd's revisions and translated to ours. Our answers are translated back.
+Requests are generated with etcd's revisions and translated to ours. Our responses are translated back.
 """
 
 import bisect
@@ -10,7 +10,7 @@ from typing import Any
 FIELDS = {"revision", "create_revision", "mod_revision", "start_revision", "compact_revision"} | {
     f"{bound}_{kind}_revision" for bound in ("min", "max") for kind in ("mod", "create")
 }
-# More revisions than the store's own jobs take between two requests.
+# More revisions than the store's background jobs create between two requests.
 FAR = 1_000
 
 
@@ -26,20 +26,23 @@ def _translated(value: Any, translate: Callable[[str, int], object]) -> Any:
 
 
 class Revisions:
-    """See the module's text."""
+    """Translates revisions between etcd and meshstore."""
 
     def __init__(self, ours: int) -> None:
-        # For each revision of etcd, ours of the same write. An empty etcd is at revision 1.
+        # For each etcd revision, our revision of the same write. An empty etcd is at revision 1.
         self._written = [0, ours]
         self._ours = ours
 
     @property
     def now(self) -> int:
-        """etcd's present revision."""
+        """etcd's current revision."""
         return len(self._written) - 1
 
     def learn(self, theirs: int, ours: int) -> bool:
-        """Notes the revisions of two answers. Returns whether they fit: ours never falls, and grows if etcd's does."""
+        """Records the revisions of two responses.
+
+        Returns whether they are consistent: ours never decreases, and increases if etcd's does.
+        """
         fits = ours > self._ours if theirs > self.now else ours >= self._ours
         self._written += [ours] * (theirs - self.now)
         self._ours = max(self._ours, ours)
@@ -53,12 +56,16 @@ class Revisions:
 
     def _our(self, field: str, revision: int) -> int:
         if revision > self.now:
-            # A job may take our next revision at any time. Only for the start of a watch that makes no difference.
+            # A background job may create our next revision at any time, so use a distant one. Only a watch's start
+            # revision is unaffected by that.
             return self._ours + revision - self.now + (0 if field == "start_revision" else FAR)
         return self._written[revision] if revision > 0 else revision
 
     def _their(self, field: str, revision: int) -> object:
-        """A header may show a revision between two writes. All other fields must name a write."""
+        """Translates our revision to etcd's.
+
+        A header may have a revision between two writes; other fields must name a write.
+        """
         theirs = bisect.bisect_right(self._written, revision) - 1
         is_known = self._written[theirs] == revision or (field == "revision" and revision > 0)
         return theirs if is_known else f"our {revision}, which etcd does not have"

@@ -1,7 +1,7 @@
-"""Keeps the same watches on one stream of each side, and compares what they are told.
+"""Keeps the same watches on one stream of each side, and compares their events.
 
-etcd 3.5.1 reports progress before a watch has caught up. So a further watch on all of its keys tells how many events to wait
-for. Our side is asked for progress, and must have told everything before it answers.
+etcd 3.5.1 reports progress before a watch has caught up. So an extra watch on all of its keys determines how many
+events to wait for. meshstore gets a progress request, and must deliver all events before it responds.
 """
 
 import base64
@@ -72,7 +72,7 @@ class _Side:
 
 
 class Watches:
-    """See the module's text."""
+    """The same set of watches on both sides."""
 
     def __init__(self, pair: Pair, generator: Generator) -> None:
         self._pair = pair
@@ -82,7 +82,7 @@ class Watches:
         # etcd's events since the last compaction, and the revision up to which they are known.
         self._log: list[Message] = []
         self._logged = 1
-        # Whether a watch of etcd may still be in the past.
+        # Whether an etcd watch may still be catching up.
         self._may_lag = False
         self._theirs = _Side(pair.theirs)
         self._ours = _Side(pair.ours)
@@ -100,7 +100,7 @@ class Watches:
         choose(steps, [50 if len(self._live) < MOST_WATCHES else 0, 25, 12, 8, 3])[0]()
 
     def settle(self) -> None:
-        """Compares all events up to now, and the answers to a request for progress."""
+        """Compares all events so far, and the responses to a progress request."""
         self._read_log()
         for watch, request in self._live.items():
             self._wait_for(watch, request)
@@ -112,7 +112,11 @@ class Watches:
         self._live = {watch: asked | {"start_revision": self._logged + 1} for watch, asked in self._live.items()}
 
     def _compare_progress(self) -> None:
-        """etcd 3.5.30 may ignore a request for progress. Its refusal of an empty range has the same header and id."""
+        """Compares progress responses.
+
+        etcd 3.5.30 may ignore a progress request, so it gets a watch of an empty range instead, whose refusal has the
+        same header and id.
+        """
         request: Message = {"progress_request": {}}
         self._ours.stream.send(request)
         self._theirs.stream.send({"create_request": {"key": text(b"b"), "range_end": text(b"a")}})
@@ -155,7 +159,7 @@ class Watches:
         self._log = [event for event in self._log if _revision(event) >= self._generator.compacted]
 
     def _is_lost(self, event: Message) -> bool:
-        """etcd 3.5.1 may forget the deletions of the very revision at which it was compacted."""
+        """etcd 3.5.1 may drop the deletions of the exact revision at which it was compacted."""
         return event.get("type") == "DELETE" and _revision(event) == self._generator.compacted
 
     def _due(self, request: Message) -> int:
@@ -225,11 +229,11 @@ class Watches:
             del self._live[watch]
             self._cancel_one(watch)
         else:
-            # Nobody answers for a watch that does not exist, or the next answer would differ.
+            # Neither side responds to cancelling an unknown watch; if one did, the next responses would differ.
             self._send({"cancel_request": {"watch_id": 999_999}})
 
     def _cancel_one(self, watch: int) -> None:
-        """The request for progress behind it shows at once if we do not respond."""
+        """Cancels a watch. The progress request that follows reveals immediately if meshstore does not respond."""
         request = {"cancel_request": {"watch_id": watch}}
         self._send(request)
         self._ours.stream.send({"progress_request": {}})
@@ -237,7 +241,7 @@ class Watches:
         self._ours.answer()
 
     def _at_gateway(self) -> None:
-        """One watch of the past, in JSON."""
+        """Compares one watch of past revisions through the JSON gateway."""
         self._read_log()
         watch = self._generator.watch() | {"progress_notify": False}
         request = {"create_request": watch}

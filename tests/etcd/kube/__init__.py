@@ -1,1 +1,1 @@
-"""Kubernetes as a client of etcd's API: its programs, and what is tried with them."""
+"""Kubernetes as a client of the etcd API: its components, and the test steps."""

@@ -20,7 +20,7 @@ PORT = 6443
 
 @dataclass
 class Answer:
-    """`status` is 0 if there was none."""
+    """An HTTP response. `status` is 0 if there was no response."""
 
     status: int
     text: str
@@ -101,7 +101,7 @@ class ControlPlane:
         return answer
 
     def retry(self, method: str, path: str, body: object = None) -> Answer:
-        """Repeats a call until it succeeds, or says that an earlier attempt has."""
+        """Retries a call until it succeeds, or returns 409 because an earlier attempt did."""
         last = Answer(0, "")
 
         def attempt() -> bool:
@@ -126,7 +126,7 @@ class ControlPlane:
         return sum(float(line.rpartition(" ")[2]) for line in series if label in line)
 
     def watch(self, path: str, options: str = "") -> list[str]:
-        """A list that grows by the name of each new object. The watch is not resumed if it ends."""
+        """Returns a list to which the name of each new object is appended. The watch is not resumed if it ends."""
         connection = self._connect()
         connection.request("GET", f"{path}?watch=true{options}", headers=self._headers())
         lines = connection.getresponse()

@@ -181,7 +181,7 @@ def namespace_deletion(kube: ControlPlane) -> None:
 
 
 def start_with_large_secrets(kube: ControlPlane) -> None:
-    """The API server reads them all in one range, of 140 MB."""
+    """Restarts the API server with large secrets, which it reads in one range request of 140 MB."""
     path = f"{_namespace(kube, 'secrets')}/secrets"
     names = _create_all(kube, path, 150, data={"file": base64.b64encode(os.urandom(950_000)).decode()})
     kube.kill("kube-apiserver")
@@ -190,7 +190,10 @@ def start_with_large_secrets(kube: ControlPlane) -> None:
 
 
 def _import(target: Cluster, *arguments: str) -> bool:
-    """Whether both sides are equal afterwards. They are not if a key was written, or a lease has ended, meanwhile."""
+    """Runs an import, and returns whether both sides are equal afterwards.
+
+    They differ if a key was written, or a lease expired, meanwhile.
+    """
     try:
         target.run("etcd", "import", *arguments)
     except CommandError as error:

@@ -1,4 +1,4 @@
-//! In each term at most one node leads.
+//! Each term has at most one leader.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
-//! The latency of a message behind many others that cannot be handled. Only meshstore is measured.
+//! Measures the latency of a message that is queued behind many others that cannot be handled. Only meshstore is
+//! measured.
 //!
-//! One cluster has a mailbox for each kind of backlog. They are filled once, and take turns round by round. The consumer is the same
-//! for all: it receives one message at a time, and gives back with a delay whatever belongs to the backlog.
+//! One cluster has a mailbox for each kind of backlog. The mailboxes are filled once, and take turns round by round.
+//! All have the same consumer: it receives one message at a time, and nacks backlog messages with a delay.
 
 use std::time::Duration;
 
@@ -26,12 +27,12 @@ use crate::{
 
 /// How many messages are timed in each round.
 const PROBES: usize = 200;
-/// The senders of those messages, and of the backlog.
+/// The senders of the timed messages and of the backlog.
 const PROBE_SENDER: &str = "probe";
 const BACKLOG_SENDER: &str = "backlog";
 /// Outlasts any run.
 const LONG_DELAY: Duration = Duration::from_secs(24 * 3_600);
-/// Is over before the consumer asks again.
+/// Elapses before the consumer's next receive.
 const SHORT_DELAY: Duration = Duration::from_millis(1);
 
 /// What is in a mailbox ahead of the timed messages.
@@ -75,7 +76,7 @@ impl Backlog {
     }
 }
 
-/// The times from the beginning of a send until the consumer has the message.
+/// Latencies from the start of a send until the consumer receives the message.
 pub struct Measured {
     pub backlog: Backlog,
     /// The median of each round.
@@ -117,7 +118,7 @@ async fn fill(client: &Client, backlog: Backlog, plan: &Queue) -> Result<()> {
     let client = client.clone().with_deadline(PATIENCE);
     let mailbox = client.mailbox(backlog.mailbox());
     if backlog == Backlog::Blocked {
-        // The head of the key stays claimed.
+        // The first message with the ordering key stays claimed.
         mailbox.send_mail(backlog.mail(Bytes::new())).await?;
         let _held = mailbox.clone().with_claim_time(Duration::from_millis(CLAIM_MAX_MS)).next().await?;
     }
@@ -146,7 +147,8 @@ impl Probe {
         let mut given_back = 0;
         for _ in 0..PROBES {
             let content = self.generator.value();
-            // Lets the consumer begin to wait. It varies, so that a busy consumer is met at any point of its loop.
+            // Gives the consumer time to start waiting. The pause varies, so that a busy consumer is sampled at every
+            // point of its loop.
             let pause = Duration::from_millis(self.generator.rng.random_range(3..10));
             let send = async {
                 sleep(pause).await;
@@ -169,7 +171,7 @@ impl Probe {
     }
 }
 
-/// Waits for a timed message. It gives back all others, and counts them.
+/// Waits for a timed message. Nacks all other messages, and counts them in `given_back`.
 async fn next_probe(mailbox: &Mailbox, given_back: &mut u64) -> Result<Delivery> {
     loop {
         let delivery = mailbox.next().await?;

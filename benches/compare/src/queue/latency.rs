@@ -18,9 +18,9 @@ const PINGS: usize = 500;
 /// Medians, in milliseconds.
 #[derive(Debug)]
 pub struct Latencies {
-    /// Of meshstore only.
+    /// The latency of a put; measured for meshstore only.
     pub put_ms: Option<f64>,
-    /// From the beginning of a send until a waiting consumer has the message.
+    /// From the start of a send until a waiting consumer receives the message.
     pub delivery_ms: f64,
 }
 
@@ -36,7 +36,7 @@ pub async fn measure(shared: &Shared, kind: Kind, value_bytes: usize) -> Result<
     for _ in 0..PINGS {
         let content = generator.value();
         let send = async {
-            // Lets the consumer begin to wait.
+            // Gives the consumer time to start waiting.
             sleep(Duration::from_millis(3)).await;
             let began = Instant::now();
             producer.send(content).await.map(|()| began)

@@ -91,7 +91,7 @@ impl fmt::Display for Row {
 }
 
 impl Queue {
-    /// The selected rows that have a selected system. Errors: a row that was asked for has none.
+    /// The selected rows that include a selected system. Errors: an explicitly requested row includes none.
     fn rows(&self) -> Result<Vec<Row>> {
         if self.only.is_empty() {
             return Ok(Row::value_variants().iter().copied().filter(|row| !self.kinds(*row).is_empty()).collect());
@@ -128,7 +128,7 @@ pub async fn run(shared: &Shared, plan: &Queue) -> Result<()> {
     let mut failed = Vec::new();
     for row in rows {
         eprintln!("{row}");
-        // Neither a failure nor an interruption must cost the other rows of a long run.
+        // A failure or an interruption must not lose the other rows of a long run.
         if let Err(error) = results.measure(row).await {
             eprintln!("{row}: {error:#}");
             failed.push(row.to_string());
@@ -143,7 +143,7 @@ pub async fn run(shared: &Shared, plan: &Queue) -> Result<()> {
     Ok(())
 }
 
-/// The tables while they are measured.
+/// The result tables, filled in as the measurements finish.
 struct Results<'a> {
     shared: &'a Shared,
     plan: &'a Queue,
@@ -213,7 +213,8 @@ impl<'a> Results<'a> {
         Ok(())
     }
 
-    /// Measures the systems of a row in turns, each round in another order. Returns the rounds of each.
+    /// Measures the systems of a row in turns, in a different order each round. Returns each system's results per
+    /// round.
     async fn rounds<T: fmt::Debug>(
         &self,
         row: Row,
@@ -291,7 +292,7 @@ impl Table {
         self.lines += &format!("| {case} | {} |\n", cells.join(" | "));
     }
 
-    /// Nothing if it has no lines.
+    /// Renders the table; empty if it has no rows.
     fn markdown(&self) -> String {
         if self.lines.is_empty() { String::new() } else { format!("\n{}{}", self.head, self.lines) }
     }

@@ -1,8 +1,8 @@
 //! The rate of a work queue or a topic: producers send, workers receive and acknowledge, and every step is durable on two of three
 //! nodes.
 //!
-//! A message counts once the system has confirmed its acknowledgement. Producers wait while the backlog is long, so that they cannot
-//! take the processors from the workers.
+//! A message counts once the system has confirmed its acknowledgement. Producers wait while the backlog is long, so
+//! that they cannot starve the workers of CPU.
 
 use std::{
     ops::Range,
@@ -23,7 +23,7 @@ use crate::{
     systems::{Kind, Producer, Setup, System, Worker},
 };
 
-/// The most deliveries that are sent and not yet acknowledged, unless the workers need more.
+/// Maximum number of unacknowledged deliveries, unless the workers need more.
 const BACKLOG: usize = 4_000;
 /// How many subscribers are created at once. In JetStream each waits for an election.
 const CONCURRENT_SUBSCRIBES: usize = 20;
@@ -33,7 +33,7 @@ pub struct Load {
     pub pattern: Pattern,
     pub producers: u32,
     pub consumers: u32,
-    /// Most messages that a consumer takes or prefetches at once.
+    /// Maximum number of messages that a consumer receives or prefetches at once.
     pub batch: u32,
     pub value_bytes: usize,
     pub seconds: Duration,
@@ -56,7 +56,8 @@ impl Load {
         if self.pattern == Pattern::FanOut { self.consumers } else { 1 }
     }
 
-    /// A worker may learn of a confirmation only with its next batch, so there must be room for two batches of each.
+    /// The limit on unacknowledged deliveries. A worker may see a confirmation only with its next batch, so the limit
+    /// must allow two batches per worker.
     fn backlog(&self) -> usize {
         BACKLOG.max(2 * self.consumers as usize * self.batch as usize)
     }

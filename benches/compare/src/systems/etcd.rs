@@ -117,7 +117,7 @@ impl Etcd {
         Ok(())
     }
 
-    /// Syncs of the logs, plus commits of the databases, since each of them syncs as well.
+    /// Number of log syncs plus database commits, since each commit syncs as well.
     pub async fn syncs(&self) -> Result<u64> {
         let mut syncs = 0;
         for address in &self.metrics {

@@ -57,7 +57,7 @@ const SUBJECT: &str = "events";
 /// The namespaces of [`Data::Namespace`] and of [`Data::Json`].
 const BYTES_NAMESPACE: &str = "bytes";
 const JSON_NAMESPACE: &str = "json";
-/// Calls in flight while a cluster is filled, so that it need not wait while the next batch is made.
+/// Calls in flight while a cluster is filled, so that the cluster is not idle while the next batch is generated.
 const FILL_CALLS: usize = 2;
 
 /// The default of `flush_after_s`.
@@ -90,7 +90,8 @@ impl Default for Setup {
 }
 
 impl Setup {
-    /// For measurements of this length. Their writes are flushed just after they end, which saves idle waiting for the default age.
+    /// A setup for measurements of this length. Their writes are flushed just after they end, which avoids waiting for
+    /// the default flush age.
     pub fn for_window(window: Duration) -> Self {
         let load = window + warm_up(window);
         Self { flush_after_s: FLUSH_AFTER_S.min(load.as_secs() + 1), ..Self::default() }
@@ -108,12 +109,12 @@ pub async fn start(
     let mut config = "[cluster]\nname = \"bench\"\n".to_owned();
     config += &format!("[storage]\nflush_after_s = {}\n", setup.flush_after_s);
     config += "[raft]\n";
-    // Older programs, which are measured for comparison, do not know the setting.
+    // Older binaries, which are measured for comparison, do not support this setting.
     if kind == Kind::Lease {
         config += "lease_reads = true\n";
     }
     if setup.under_callgrind {
-        // It slows the nodes down so much that heartbeats would be a large part of their work.
+        // Callgrind slows the nodes down so much that default heartbeats would be a large part of their work.
         config += "heartbeat_ms = 2000\nelection_min_ms = 10000\nelection_max_ms = 20000\n";
     }
     if tls.is_some() {
@@ -210,14 +211,14 @@ impl Meshstore {
         stream::iter(parts(count, value_bytes).map(Ok)).try_for_each_concurrent(FILL_CALLS, write).await
     }
 
-    /// Imports an [`export_file`], as the command line client does.
+    /// Imports an [`export_file`], as the CLI does.
     pub async fn import(&self, file: &[u8]) -> Result<()> {
         let storage = Remote::new(self.client(0)?.0.with_deadline(PATIENCE));
         transfer::import(&storage, BYTES_NAMESPACE, &mut Cursor::new(file), IfExists::Fail, &mut |_| {}).await?;
         Ok(())
     }
 
-    /// Starts `count` watches on connections of their own, each of one key of the state that nobody writes.
+    /// Starts `count` watches on separate connections, each on one state key that is never written.
     pub async fn watch_other_keys(&self, count: u64) -> Result<Vec<Box<dyn Events>>> {
         let numbers: Vec<u64> = (0..count).collect();
         let mut watches: Vec<Box<dyn Events>> = Vec::new();
@@ -225,7 +226,7 @@ impl Meshstore {
             let client = Store::connect(&self.endpoints).await?;
             for number in numbers {
                 let watch = client.watch(Target::State(Keys::One(format!("watched/{number:08}"))));
-                // Progress events cost by the second and not by the put, and would keep the nodes from ever being idle.
+                // Progress events cost per second rather than per put, and would keep the nodes from ever being idle.
                 let watch = watch.progress(Duration::from_millis(WATCH_PROGRESS_MAX_MS));
                 watches.push(Box::new(WatchEvents(watch.start().await?, VecDeque::new())));
             }
@@ -233,7 +234,7 @@ impl Meshstore {
         Ok(watches)
     }
 
-    /// The position of the leader among the nodes.
+    /// The index of the leader among the nodes.
     pub async fn leader(&self) -> Result<usize> {
         self.metrics().await?.iter().position(|page| metric(page, "meshstore_is_leader") == 1).context("no leader")
     }
@@ -262,7 +263,7 @@ impl Meshstore {
         Ok(self.metrics().await?.iter().map(|page| metric(page, "meshstore_log_syncs_total")).sum())
     }
 
-    /// Whether every node has applied, flushed and merged all that was written.
+    /// Whether every node has applied, flushed and merged all writes.
     pub async fn is_flushed(&self) -> Result<bool> {
         Ok(self.metrics().await?.iter().all(|page| {
             metric(page, "meshstore_apply_lag_entries") == 0
@@ -277,7 +278,7 @@ impl Meshstore {
     }
 }
 
-/// What an export of `count` records of [`Data::Namespace`] contains.
+/// The contents of an export of `count` records of [`Data::Namespace`].
 pub fn export_file(count: u64, value_bytes: usize) -> Result<Vec<u8>> {
     let mut file = Vec::new();
     writeln!(file, r#"{{"meshstore_export":1,"namespace":"{BYTES_NAMESPACE}","revision":1}}"#)?;
@@ -429,7 +430,7 @@ impl Consumer for MailboxConsumer {
 
 pub struct Prefetcher {
     consumer: mailbox::Consumer,
-    /// The acknowledgements that wait for the next request.
+    /// Number of acknowledgements that are deferred until the next request.
     deferred: usize,
 }
 
@@ -447,7 +448,8 @@ impl Prefetcher {
 
 #[async_trait]
 impl Worker for Prefetcher {
-    /// A user would only call `next`. With `try_next` it is known which call makes the request, and so confirms acknowledgements.
+    /// A user would only call `next`. Draining with `try_next` first reveals which call sends the request, and thus
+    /// confirms the acknowledgements.
     async fn work(&mut self) -> Result<usize> {
         while let Some(delivery) = self.consumer.try_next() {
             self.process(&delivery);

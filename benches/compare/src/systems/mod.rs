@@ -31,9 +31,10 @@ use crate::{
 /// Number of connections that the clients of meshstore, etcd and NATS share.
 const CONNECTIONS: u32 = 4;
 
-/// Nodes are idle if for this long they use little processor time, and their files keep their size.
+/// Nodes count as idle if, for this long, they use little CPU time and their file sizes do not change.
 const IDLE_TIME: Duration = Duration::from_secs(1);
-/// More than heartbeats take in [`IDLE_TIME`], and less than a throttled compaction, which uses a quarter of a processor.
+/// More CPU time than heartbeats use in [`IDLE_TIME`], and less than a throttled compaction, which uses a quarter of a
+/// CPU.
 const IDLE_CPU: Duration = Duration::from_millis(120);
 const IDLE_DISK_BYTES: u64 = 256 << 10;
 /// Timeout for the background work of a system.
@@ -85,7 +86,7 @@ impl Kind {
         }
     }
 
-    /// The program of its servers.
+    /// The system's server binary.
     pub fn program(self, options: &Shared) -> PathBuf {
         match self {
             Self::Etcd => options.etcd.clone(),
@@ -99,7 +100,7 @@ impl Kind {
     pub fn does(self, op: Op) -> bool {
         match self {
             Self::Etcd => op.data() == Some(Data::Keys),
-            // A batch has more operations than etcd's API takes by default.
+            // A batch has more operations than the etcd API accepts by default.
             Self::AsEtcd => Self::Etcd.does(op) && op != Op::Batch,
             Self::Unary | Self::Stream | Self::Encrypted => true,
             Self::Lease => matches!(op, Op::Get | Op::Find),
@@ -110,7 +111,7 @@ impl Kind {
     }
 }
 
-/// Errors: a call has returned another number of records than it should.
+/// Checks the number of records that a call returned. Errors: it differs from `wanted`.
 fn found(count: usize, wanted: usize) -> Result<()> {
     if count != wanted {
         bail!("{count} records instead of {wanted}");
@@ -148,16 +149,17 @@ pub trait Producer: Send + Sync {
     async fn send(&self, content: Bytes) -> Result<()>;
 }
 
-/// Takes messages from a work queue.
+/// Receives messages from a work queue.
 #[async_trait]
 pub trait Consumer: Send {
-    /// Waits for messages that no other consumer gets, at most as many as the consumer was made for.
+    /// Waits for messages that no other consumer receives, up to the consumer's batch size.
     async fn receive(&mut self) -> Result<Vec<Bytes>>;
 
-    /// Acknowledges what the last call has received, and waits until the system has confirmed that.
+    /// Acknowledges the last received batch, and waits for the system's confirmation.
     async fn ack(&mut self) -> Result<()>;
 
-    /// Does both, and asks for the next messages without waiting for the confirmation where the client does not do that by itself.
+    /// Acknowledges the last batch and receives the next. An implementation should request the next batch without
+    /// waiting for the confirmation, unless its client library already does so.
     async fn ack_and_receive(&mut self) -> Result<Vec<Bytes>> {
         self.ack().await?;
         self.receive().await
@@ -219,12 +221,12 @@ pub struct System {
 }
 
 impl System {
-    /// Starts three nodes of a system, and waits until they answer.
+    /// Starts three nodes of a system, and waits until they respond.
     pub async fn start(kind: Kind, options: &Shared, home: &Path) -> Result<Self> {
         Self::start_with(kind, Setup::default(), options, home).await
     }
 
-    /// Like [`start`](Self::start). etcd follows only the TLS setting of the `setup`, and NATS and PostgreSQL none.
+    /// Like [`start`](Self::start), with a `setup`. etcd uses only its TLS setting; NATS and PostgreSQL ignore it.
     pub async fn start_with(kind: Kind, setup: Setup, options: &Shared, home: &Path) -> Result<Self> {
         let certificates = setup.tls.then(|| Certificates::create(&options.meshstore, home)).transpose()?;
         let tls = certificates.as_ref();
@@ -281,7 +283,7 @@ impl System {
         })
     }
 
-    /// Creates the consumer with this number, which takes up to `batch` messages at once.
+    /// Creates the consumer with this number, which receives up to `batch` messages at once.
     pub async fn consumer(&self, number: u32, batch: u32) -> Result<Box<dyn Consumer>> {
         Ok(match &self.target {
             Target::Meshstore(meshstore) => Box::new(meshstore.consumer(number, batch)?),
@@ -291,7 +293,7 @@ impl System {
         })
     }
 
-    /// Creates the worker with this number, which takes up to `batch` messages at once.
+    /// Creates the worker with this number, which receives up to `batch` messages at once.
     pub async fn batch_worker(&self, number: u32, batch: u32) -> Result<Box<dyn Worker>> {
         Ok(Box::new(BatchWorker { consumer: self.consumer(number, batch).await?, held: 0 }))
     }
@@ -301,7 +303,7 @@ impl System {
         Ok(match &self.target {
             Target::Meshstore(meshstore) => Box::new(meshstore.prefetcher(number, prefetch)?),
             Target::JetStream(queue) => Box::new(queue.queue_consumer(number, prefetch).await?.into_prefetcher()),
-            // PostgreSQL prefetches by locking a batch, and its one commit acknowledges all of that.
+            // PostgreSQL prefetches by locking a batch, and a single commit acknowledges the whole batch.
             _ => self.batch_worker(number, prefetch).await?,
         })
     }
@@ -327,7 +329,7 @@ impl System {
         }
     }
 
-    /// The cluster, for what only meshstore does.
+    /// The meshstore cluster, for operations that only meshstore supports.
     pub fn meshstore(&self) -> Result<&meshstore::Meshstore> {
         match &self.target {
             Target::Meshstore(meshstore) | Target::AsEtcd(_, meshstore) => Ok(meshstore),
@@ -344,7 +346,7 @@ impl System {
         self.nodes.cpu()
     }
 
-    /// Lets the system settle. Returns the CPU time of the work that was left, without that of idling.
+    /// Waits for the system to settle. Returns the CPU time of the remaining background work, excluding idle overhead.
     pub async fn leftover_cpu(&self) -> Result<Duration> {
         let before = self.cpu()?;
         let began = Instant::now();
@@ -375,18 +377,19 @@ impl System {
         self.settle().await
     }
 
-    /// Waits until all that was written is flushed and merged, and the nodes are idle.
+    /// Waits until all writes are flushed and merged, and the nodes are idle.
     pub async fn settle(&self) -> Result<()> {
         let until = Instant::now() + SETTLE_TIMEOUT;
         let mut was_flushed = self.is_flushed().await?;
         while Instant::now() < until {
-            // Asking for the metrics is work for a node, so it stays outside of this time.
+            // Scraping metrics costs a node CPU time, so it happens outside this interval.
             let before = self.nodes.usage(0)?;
             sleep(IDLE_TIME).await;
             let now = self.nodes.usage(0)?;
             let is_idle = now.server_cpu.saturating_sub(before.server_cpu) <= IDLE_CPU
                 && now.disk_bytes.abs_diff(before.disk_bytes) <= IDLE_DISK_BYTES;
-            // No metric tells of a compaction. It follows a flush, so the idle time must begin after that.
+            // No metric reports compactions. A compaction follows a flush, so the idle interval must begin after the
+            // flush.
             let is_flushed = self.is_flushed().await?;
             if was_flushed && is_flushed && is_idle {
                 return Ok(());
@@ -416,8 +419,8 @@ impl System {
         Ok((result, Cost { elapsed, background_cpu, used: Usage { client_cpu: loaded.client_cpu, ..settled } }))
     }
 
-    /// Stops all nodes at the same time, with SIGTERM if `in_order` and otherwise with SIGKILL, and starts them again. Returns
-    /// the time from the start until a read is answered.
+    /// Stops all nodes at the same time, with SIGTERM if `in_order` and otherwise with SIGKILL, and starts them again.
+    /// Returns the time from the start until a read succeeds.
     pub async fn restart(&mut self, in_order: bool, generator: &mut Generator) -> Result<Duration> {
         self.nodes.end(in_order).await;
         let began = Instant::now();
@@ -432,7 +435,7 @@ impl System {
         Ok(began.elapsed())
     }
 
-    /// Kills the node with this id, from 1, and starts it again after a pause.
+    /// Kills the node with this id (starting at 1), and restarts it after a pause.
     pub async fn crash(&mut self, node_id: u64, pause: Duration) -> Result<()> {
         self.nodes.crash(usize::try_from(node_id)?.saturating_sub(1), pause).await
     }

@@ -1,6 +1,6 @@
 //! NATS with JetStream, in files and with three replicas: a key-value bucket, a work queue, and a topic.
 //!
-//! All sync each write. Any replica answers a get from the bucket, so gets are compared with stale reads.
+//! All three sync every write. Any replica serves a get from the bucket, so gets are compared with stale reads.
 
 use std::{fs, mem, path::Path, process::Command, time::Duration};
 
@@ -30,7 +30,7 @@ const QUEUE: &str = "work";
 /// The name of the topic's stream and subject.
 const TOPIC: &str = "events";
 const REPLICAS: usize = 3;
-/// The pause before acknowledgements are repeated that no leader has received.
+/// The pause before retrying acknowledgements that no leader received.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 pub struct Nats {
@@ -39,7 +39,7 @@ pub struct Nats {
 }
 
 pub async fn start(binary: &Path, home: &Path) -> Result<(Nodes, Nats)> {
-    // The stream of a bucket.
+    // The stream that backs a key-value bucket.
     let config = stream::Config {
         name: format!("KV_{BUCKET}"),
         subjects: vec![format!("$KV.{BUCKET}.>")],
@@ -80,7 +80,7 @@ async fn start_servers(binary: &Path, home: &Path, stream: stream::Config) -> Re
     for (port, route) in ports.iter().zip(&routes) {
         let name = format!("nats-{port}");
         let mut command = Command::new(binary);
-        // The name of a server is its port, so the name of the leader tells where it listens.
+        // Each server is named after its port, so the leader's name shows where it listens.
         command.args(["--server_name", port, "--addr", "127.0.0.1", "--port", port]);
         command.args(["--cluster_name", "bench", "--cluster", route, "--routes", &routes.join(",")]);
         command.args(["--jetstream", "--store_dir"]).arg(home.join(&name));
@@ -100,7 +100,7 @@ async fn connect(port: &str) -> Result<jetstream::Context> {
 /// Like [`create_stream`], in a cluster that is starting.
 async fn leader(port: &str, config: &stream::Config) -> Result<String> {
     let mut context = connect(port).await?;
-    // A cluster that has not elected yet does not answer at all.
+    // A cluster that has not elected a leader yet does not respond at all.
     context.set_timeout(Duration::from_secs(2));
     create_stream(&context, config.clone()).await
 }
@@ -150,7 +150,7 @@ impl Client for Session {
 
 /// The work queue, whose messages are deleted when they are acknowledged, or the topic.
 pub struct Stream {
-    /// Also its subject.
+    /// The name of the stream, which is also its subject.
     name: &'static str,
     /// Connections to its leader.
     contexts: Vec<jetstream::Context>,
@@ -165,7 +165,8 @@ impl Stream {
         Ok(Self { name, contexts })
     }
 
-    /// Creates the topic in the same cluster. Its retention is by limits, and it has none: that spares NATS the work of deleting.
+    /// Creates the topic in the same cluster. It uses limits-based retention with no limits set, which spares NATS the
+    /// work of deleting messages.
     pub async fn create_topic(&self) -> Result<Self> {
         let config = stream::Config {
             name: TOPIC.into(),
@@ -217,7 +218,7 @@ impl Topic for Stream {
     }
 }
 
-/// The client asks for another batch whenever half of one is left, so it holds up to one and a half.
+/// The client requests another batch whenever half a batch is left, so it buffers up to one and a half batches.
 async fn pull_from(consumer: &PullConsumer, batch: u32) -> Result<ReadyChunks<pull::Stream>> {
     let messages = consumer.stream().max_messages_per_batch(batch as usize).messages().await?;
     Ok(messages.ready_chunks(batch as usize))
@@ -255,7 +256,7 @@ impl Puller {
             for message in self.messages.next().await.context("the stream of messages has ended")? {
                 match message {
                     Ok(message) => self.received.push(message),
-                    // The consumer has no leader at the moment, and the client would go on waiting for the lost pull.
+                    // The consumer has no leader at the moment, and the client would keep waiting for the lost pull.
                     Err(error) if error.kind() == pull::MessagesErrorKind::NoResponders => {
                         self.messages = pull_from(&self.consumer, self.batch).await?;
                     }
@@ -279,7 +280,7 @@ impl Consumer for Puller {
     }
 }
 
-/// Goes on with the next messages while the last are being acknowledged.
+/// Processes the next messages while the previous ones are being acknowledged.
 pub struct Prefetcher {
     puller: Puller,
     acks: JoinSet<Result<usize>>,
@@ -303,8 +304,9 @@ impl Worker for Prefetcher {
 
 /// Acknowledges each message, and returns their number once the server has confirmed that.
 ///
-/// A consumer's leader processes the acknowledgements of a connection in order, so only the last asks for a reply. That is a plain
-/// request, since `double_ack` would make and end a subscription for it, of which all servers are told.
+/// A consumer's leader processes the acknowledgements of a connection in order, so only the last one requests a reply.
+/// It is a plain request, since `double_ack` would create and remove a subscription, which is propagated to all
+/// servers.
 async fn acknowledge(messages: Vec<jetstream::Message>) -> Result<usize> {
     let Some((last, others)) = messages.split_last() else { return Ok(0) };
     let ack_subject = last.reply.as_ref().context("a message cannot be acknowledged")?;

@@ -38,7 +38,7 @@ const STORE: &str = "
     ON CONFLICT (id) DO UPDATE SET sender = $2, receiver = $3, content = $4, time = $5";
 
 const QUEUE: &str = "CREATE TABLE queue (id bigserial PRIMARY KEY, content bytea NOT NULL)";
-/// What a mailbox has besides: sender, receiver and time, and the indexes by which messages are listed.
+/// The extra features of a mailbox: sender, receiver and time columns, and the indexes for listing messages.
 const QUEUE_LISTS: &str = "
     ALTER TABLE queue ADD sender text NOT NULL DEFAULT 'producer', ADD receiver text NOT NULL DEFAULT 'workers',
         ADD time timestamptz NOT NULL DEFAULT now();
@@ -58,7 +58,8 @@ pub struct Postgres {
     clients: Vec<Session>,
 }
 
-/// A command of PostgreSQL. It refuses to run as root, so root runs it as the user `postgres`.
+/// Builds a command for a PostgreSQL program. PostgreSQL refuses to run as root, so root runs it as the user
+/// `postgres`.
 fn command(bin: &Path, name: &str) -> Command {
     if !rustix::process::geteuid().is_root() {
         return Command::new(bin.join(name));
@@ -133,7 +134,8 @@ fn serve(bin: &Path, data: &Path, port: u16) -> Command {
 }
 
 impl Postgres {
-    /// Syncs of the primary's log. Those of the standbys are missing, since PostgreSQL does not count them.
+    /// Number of syncs of the primary's log. The standbys' syncs are not included, since PostgreSQL does not count
+    /// them.
     pub async fn syncs(&self) -> Result<u64> {
         let session = self.clients.first().context("no connection")?;
         let row = session.client.query_one("SELECT wal_sync FROM pg_stat_wal", &[]).await?;
@@ -153,7 +155,7 @@ impl Postgres {
     pub async fn consumer(&self, batch: u32) -> Result<QueueConsumer> {
         let (client, connection) = tokio_postgres::connect(&self.config, NoTls).await?;
         tokio::spawn(connection);
-        // The statistics of a queue say that it is empty, and the planner would scan all its dead rows.
+        // A queue table's statistics say that it is empty, so the planner would scan all its dead rows.
         client.batch_execute("SET enable_seqscan = off").await?;
         let receive = client.prepare(RECEIVE).await?;
         Ok(QueueConsumer { client: client.into(), receive, batch: batch.into() })
@@ -236,7 +238,7 @@ impl Consumer for QueueConsumer {
     async fn receive(&mut self) -> Result<Vec<Bytes>> {
         loop {
             let parameters: [&(dyn tokio_postgres::types::ToSql + Sync); 1] = [&self.batch];
-            // Both are sent at once.
+            // Pipelines `BEGIN` and the query.
             let ((), rows) = tokio::try_join!(biased; self.client.batch_execute("BEGIN"), self.client.query(&self.receive, &parameters))?;
             if !rows.is_empty() {
                 return Ok(rows.iter().map(|row| row.get::<_, Vec<u8>>(0).into()).collect());

@@ -26,7 +26,7 @@ pub(super) async fn trail(client: &Client, service: &str, operations: usize) -> 
     panic!("the trail never says {operations} operations of {service}");
 }
 
-/// An audit entry as text: operation, number of documents, outcome, and what permitted it.
+/// An audit entry as text: operation, number of documents, outcome, and the permission that allowed it.
 fn line(Audited { entry, .. }: &Audited) -> String {
     format!("{} {} {} {}", entry.operation, entry.count, entry.outcome.name(), entry.allowed_by).trim().to_owned()
 }

@@ -22,7 +22,7 @@ async fn filled(documents: &Documents, many: impl Iterator<Item = Json>) {
     }
 }
 
-/// The documents do not fit into one response, so the client must make several calls to return as many as were asked for.
+/// The documents do not fit into one response, so the client must make several calls to return as many as requested.
 async fn large_documents_are_inserted_and_found_across_several_calls(client: &Client) {
     let service = service();
     let data = DataClient::new(client.clone(), &service);
@@ -131,7 +131,7 @@ async fn declare_built_waits_for_an_index_and_reports_its_failure(client: &Clien
         .unwrap();
 }
 
-/// A node keeps the matches of a frequent word. That must never show in a response.
+/// A node caches the matches of a frequent word. The cache must never affect the results.
 async fn a_frequent_word_is_looked_up_once_until_its_index_changes(client: &Client) {
     let (service, notes) = collection(client, Declaration::new().index(IndexSpec::text(["body"]))).await;
     filled(&notes, (0..600).map(|n| json!({"_id": format!("n{n:03}"), "body": "on coffee"}))).await;

@@ -299,7 +299,7 @@ async fn a_partial_insert_stores_the_valid_documents(client: &Client) {
     assert!(twins.is_err());
     let update = events.update(&json!({"_id": "b"}), &json!({"email": "a@x"})).await;
     assert!(matches!(update, Err(Error::AlreadyExists { ref name, .. }) if name.starts_with("a, ")), "{update:?}");
-    // Missing and null values are not unique: any number of documents may have none.
+    // Missing and null values are exempt from uniqueness: any number of documents may lack a value.
     events.insert(&json!({"_id": "none"})).await.unwrap();
     events.insert_many([json!({"email": null}), json!({})]).await.unwrap();
     events.delete(&json!({"_id": "a"})).await.unwrap();

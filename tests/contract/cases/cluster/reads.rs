@@ -47,7 +47,7 @@ async fn a_stale_read_returns_a_current_or_earlier_state(client: &Client) {
     let stale = client.state().with_read(ReadMode::Stale(Duration::from_secs(3_600)));
     match stale.get(&key).await {
         Ok(stored) => assert_eq!(stored.value.as_ref(), b"v"),
-        // The node that answered had not applied it yet.
+        // The serving node had not applied the write yet.
         Err(error) => assert_eq!(error, Error::NotFound { kind: "state", name: key }),
     }
 }

@@ -7,7 +7,7 @@ use crate::contract::cases::{cases, unique};
 async fn a_node_reports_its_own_status(client: &Client) {
     let written = client.state().put(&unique("status"), "v").await.unwrap();
     let mut status = client.cluster().status(false).await.unwrap();
-    // A client that does not know the leader yet asks any node, and learns the leader from the response.
+    // A client that does not know the leader yet calls any node, and learns the leader from the response.
     for _ in 0..100 {
         if status.role == "leader" {
             break;

@@ -120,7 +120,7 @@ async fn a_lease_that_is_kept_alive_outlives_its_ttl(client: &Client) {
     let kept = loop {
         let kept = leases.grant(SECOND).await.unwrap();
         let attached = client.with_lease(kept.id()).state().put(&name, "1").await;
-        // A lease that is not renewed, with three times the duration, measures the time.
+        // An unrenewed lease with three times the TTL serves as a timer.
         let measure = leases.grant_only(3 * SECOND, None).await.unwrap();
         until_gone(client, measure).await;
         if attached.is_ok() && !kept.is_lost() {

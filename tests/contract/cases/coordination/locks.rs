@@ -30,7 +30,7 @@ async fn request_lock(client: &Client, name: &str, lease: u64, only_if_free: boo
         let mut request = Request::new(AcquireLockRequest { name: name.into(), lease, value: "".into(), only_if_free });
         request.set_timeout(Duration::from_secs(5));
         match locks.acquire(request).await.map_err(|status| error_from_status(&status)) {
-            // Another node leads by now.
+            // Another node has become leader.
             Err(Error::Unavailable { leader: Some(_), .. }) => {}
             result => return Ok(result?.into_inner().token),
         }

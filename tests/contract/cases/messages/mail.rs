@@ -1,4 +1,4 @@
-//! Envelopes, forwarding and ordering keys, and that nothing jams a mailbox.
+//! Envelopes, forwarding and ordering keys, and that no message can block a mailbox permanently.
 
 use std::time::Duration;
 
@@ -107,7 +107,7 @@ async fn send_does_not_destroy_a_message_between_others(client: &Client) {
     let refused = mailboxes.send(vec![OutgoingMessage::new("west", west.name(), ""), message("west", &west)]).await;
     assert_eq!(refused, Err(Error::AlreadyExists { kind: "message", name: id.clone() }));
     assert_eq!((counts(&east).await, counts(&west).await), ([1, 0, 0, 0], [0; 4]));
-    // A sender may overwrite its own, and StoreMessage any.
+    // A sender may overwrite its own messages, and `StoreMessage` may overwrite any message.
     mailboxes.send(vec![message("east", &west)]).await.unwrap();
     client.messages().store(message("west", &east).message).await.unwrap();
     assert_eq!(contents(&take_all(&east).await), ["west"]);
@@ -120,7 +120,7 @@ async fn messages_with_one_key_are_handled_in_order(client: &Client) {
     send(client, &mailbox, &["free"]).await;
     let heads = take_all(&mailbox).await;
     assert_eq!(contents(&heads), ["a1", "b1", "free"]);
-    // Its predecessor is claimed, so it arrives ready, and the consumer has to block it.
+    // The predecessor of this message is claimed, so the message is stored as ready, and the consumer has to block it.
     commit(client, vec![keyed(&mailbox, "b", "b2")]).await;
     assert!(take_all(&mailbox).await.is_empty());
     let report = mailbox.report().await.unwrap();
@@ -132,13 +132,13 @@ async fn messages_with_one_key_are_handled_in_order(client: &Client) {
     again[0].reject("bad").await.unwrap();
     let second = take_all(&mailbox).await;
     assert_eq!(contents(&second), ["a2"]);
-    // A dead letter that is put back goes to the end.
+    // A redriven dead letter goes to the end of the queue.
     mailbox.redrive_all().await.unwrap();
     assert!(take_all(&mailbox).await.is_empty());
     mailbox.ack([second[0].claim(), heads[1].claim()]).await.unwrap();
     let third = take_all(&mailbox).await;
     assert_eq!(contents(&third), ["a3", "b2"]);
-    // A deletion knows nothing of keys, so the leader unblocks the successor in the background.
+    // Deleting a message ignores ordering keys, so the leader unblocks the successor in the background.
     client.messages().delete(&third[0].message().id).await.unwrap();
     assert_eq!(mailbox.next().await.unwrap().message().content, "a1");
 }
@@ -179,7 +179,7 @@ async fn returning_messages_do_not_starve_later_ones(client: &Client) {
     let briefly = Nack { delay_ms: 1, ..Nack::default() };
     mailbox.nack(take_all(&mailbox).await.iter().map(Delivery::claim), briefly).await.unwrap();
     eventually(async || {
-        // A follower knows only the log time of the last write.
+        // A follower knows only the log time of the last write, so write to advance it.
         client.state().put(&unique("tick"), "").await.unwrap();
         counts(&mailbox).await == [100, 0, 0, 0]
     })

@@ -50,7 +50,7 @@ fn is_full<T>(result: Result<T, Error>) -> bool {
 async fn messages_come_in_the_order_of_their_arrival(client: &Client) {
     let mailbox = new_mailbox(client);
     send(client, &mailbox, &["1", "2", "3"]).await;
-    // Ids and timestamps run against the order.
+    // Ids and timestamps sort opposite to the order of arrival.
     let stored = |id: &str, content: &'static str, timestamp| Message {
         content: content.into(),
         ..message(&format!("{}-{id}", mailbox.name()), "a", mailbox.name(), timestamp)
@@ -111,7 +111,7 @@ async fn an_expired_claim_is_lost(client: &Client) {
     send(client, &mailbox, &["slow"]).await;
     let first = mailbox.clone().with_claim_time(SHORTEST_CLAIM).next().await.unwrap();
     while counts(&mailbox).await != [1, 0, 0, 0] {
-        // A follower knows only the log time of the last write.
+        // A follower knows only the log time of the last write, so write to advance it.
         client.state().put(&unique("tick"), "").await.unwrap();
     }
     let id = &first.message().id;

@@ -13,7 +13,7 @@ use meshstore_api::limits::SUBSCRIPTIONS;
 use super::mailbox::{LONG, contents, counts, new_mailbox, take_all};
 use crate::contract::cases::{cases, invalid_field, unique};
 
-/// A first token that no other case uses.
+/// A first subject token that no other case uses.
 fn unique_token() -> String {
     unique("subject").replace('.', "-")
 }

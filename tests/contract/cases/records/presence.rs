@@ -1,4 +1,4 @@
-//! Presence, link reports and paths; failures to apply a revision; and what a change that waits for its confirmation holds up.
+//! Presence, link reports and paths; failures to apply a revision; and which operations an unconfirmed change blocks.
 
 use std::time::Duration;
 
@@ -149,7 +149,7 @@ async fn a_join_ties_lease_state_and_node_together(client: &Client) {
     assert_eq!([lease.create_revision, state.mod_revision], [presence.token(); 2], "one transaction");
     presence.check().await.unwrap();
 
-    // The lease serves like any other.
+    // The presence's lease can be used like any other lease.
     presence.set_state(&json!({ "load": 2 })).await.unwrap();
     let key = unique("attached");
     presence.client().with_lease(presence.lease()).state().put(&key, "1").await.unwrap();
@@ -360,7 +360,7 @@ async fn local_paths_follow_every_change(client: &Client) {
     let [a, b, c, d] = lab.bring_up().await;
     let mut paths = a.paths().await.unwrap();
     assert_eq!(paths.next_hop(d.node()), Some(lab.name('b')), "it has what this client wrote");
-    // Nothing of another mesh may get into the copy.
+    // No item of another mesh may appear in the local copy.
     let _others = Lab::diamond(client).await.bring_up().await;
 
     b.leave().await.unwrap();
@@ -390,7 +390,7 @@ async fn a_failure_to_apply_is_shown_and_stops_the_confirmation(client: &Client)
     presence.report_applied(applied_before).await.unwrap();
     let first = topology.apply_to_confirm(lab.spec("abcd", &["ab"]), None, HOUR).await.unwrap().revision;
     presence.report_failure(first, "no route to d").await.unwrap();
-    // An engine may die of what it could not apply.
+    // An engine may crash on a revision that it could not apply, so the failure must outlive its presence.
     presence.leave().await.unwrap();
     let failures = topology.failures(nodes.clone()).await.unwrap();
     let [failure] = failures.as_slice() else { panic!("{failures:?}") };
@@ -439,7 +439,7 @@ async fn a_pending_change_blocks_only_its_own_mesh(client: &Client) {
     topology.confirm(0).await.unwrap();
     assert_eq!([kept.node_count().await, rejected.node_count().await, free.node_count().await], [2, 4, 3]);
 
-    // Each gets the reason for its own end, although they ended in another order.
+    // Each error reports the outcome of its own change, although the changes ended in a different order.
     assert_refused(topology.confirm(kept_at).await, "was confirmed at revision");
     assert_refused(topology.confirm(rejected_at).await, &format!("was rolled back at revision {}", undone.revision));
     assert_refused(topology.reject(expiring_at).await, "was rolled back");

@@ -268,7 +268,8 @@ async fn pages_show_one_revision_while_others_write<T: Table>(client: &Client) {
     let prefix = unique("stable");
     let keys: Vec<String> = (0..6).map(|number| format!("{prefix}{number}")).collect();
     save_each::<T>(client, &keys).await;
-    // Lists of node states cannot have a prefix, and so include records of other cases: skip to the first own one.
+    // Lists of node states cannot have a prefix, and so include records of other cases: skip to this case's first
+    // record.
     let mut page = T::list(client, &prefix, PageRequest { limit: 1, cursor: String::new() }).await.unwrap();
     while !page.items.contains(&keys[0]) {
         let request = PageRequest { limit: 1, cursor: page.next_cursor };

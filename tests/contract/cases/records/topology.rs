@@ -450,7 +450,7 @@ async fn other_changes_are_refused_while_one_is_pending(client: &Client) {
     let mesh_id = topology.mesh_by_name(&mesh).await.unwrap().value.id;
     let reason = refusal(topology.join_mesh(&mesh_id, None, node(&unique("node"))).await);
     assert!(reason.contains(&format!("at revision {} is waiting to be confirmed", applied.revision)), "{reason}");
-    // Even a specification that changes nothing, since the mesh may not stay as it says.
+    // Even a no-op specification is refused, since the pending change may be rolled back.
     refusal(topology.apply(ring(&mesh, &members), None).await);
     refusal(topology.plan(ring(&mesh, &members), None).await);
     let (_, pending) = topology.mesh_and_pending(&mesh).await.unwrap();

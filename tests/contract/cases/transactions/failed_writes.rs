@@ -58,7 +58,8 @@ async fn an_interactive_transaction_is_not_committed_after_a_failure(client: &Cl
     .await;
 }
 
-/// An encoded call is not watched by the client, so only the leader knows of its refusal, as with a call of another client.
+/// The client does not track an encoded call, so only the leader knows that it was refused, as with a call from another
+/// client.
 async fn the_leader_prevents_the_commit_after_a_capacity_error(client: &Client) {
     let namespace = &unique("full");
     client.kv(namespace).set(Set::new("only", Value::Json("1".into()))).await.unwrap();

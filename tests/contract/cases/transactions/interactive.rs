@@ -555,8 +555,8 @@ async fn the_size_of_a_transaction_is_bounded(client: &Client) {
     assert!(matches!(refused, Some(Error::Refused(reason)) if reason.contains("has read more than can be checked")));
 }
 
-/// A repeated commit gets the same response as the first, even if the leader does not know the transaction any more. If the first
-/// one wrote nothing, no repetition can.
+/// A repeated commit gets the same response as the first, even if the leader does not know the transaction any more. If
+/// the first one wrote nothing, no retry can write anything either.
 async fn a_repeated_commit_returns_the_first_result(client: &Client) {
     let name = unique("held");
     let wire = leader(client).await;

@@ -30,7 +30,7 @@ async fn read(documents: &Documents, id: &str) -> Json {
     documents.get(id).await.unwrap().parse().unwrap()
 }
 
-/// Users with a unique address, and profiles that refer to them.
+/// Users with a unique email address, and profiles that refer to them.
 struct Accounts {
     service: String,
     users: Documents,
@@ -309,7 +309,7 @@ async fn a_search_conflicts_only_within_its_index_range(client: &Client) {
         (json!({"email": {"$in": ["ada", "cy"]}}), json!({"email": "cy"}), true),
         (between.clone(), json!({"age": 31}), false),
         (between.clone(), json!({"age": 29}), true),
-        // It matches, since each bound is met by one element, but has no entry between the bounds.
+        // This document matches, since each bound is met by one element, but it has no index entry between the bounds.
         (between, json!({"age": [10, 40]}), true),
     ] {
         let service = service();

@@ -1,4 +1,8 @@
-//! The released paths of `meshstore_server::rpc`. They are internal, so this list does not grow.
+//! Re-exports of server internals under the paths that earlier releases published, so that programs that use them keep
+//! compiling. Do not add to this list; see "Released names" in ARCHITECTURE.md.
+//!
+//! Many of these names are old aliases: the top-level `Kept` is `ServiceState`, for example, and `Shown` is
+//! `MetricSources`. `src/server/rpc.rs` maps them to their current names.
 
 pub use meshstore_server::compat::Services;
 pub use meshstore_server::rpc::{

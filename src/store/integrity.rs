@@ -1,7 +1,8 @@
-//! Integrity checks: the interface through which storage has the core compare stored pairs with their expected totals.
+//! Integrity checks of stored key-value pairs. The state machine (`meshstore_core`, "the core") implements these
+//! traits, and the store calls them.
 //!
-//! The core keeps an *account* for each scope: key count, bytes and hash. An *audit* recomputes these from the pairs. It has
-//! nothing to do with the audit trail.
+//! The core keeps an *account* for each scope (a namespace, collection or index, for example): its key count, bytes and
+//! hash. An *audit* recomputes these totals from the pairs and compares them. It is unrelated to the audit trail.
 
 use meshstore_api::error::Fault;
 
@@ -31,10 +32,10 @@ pub trait Audit: Send + Sync {
     fn finish(self: Box<Self>) -> Result<(), String>;
 }
 
-/// The live pairs of a scope.
+/// The totals of a scope's live key-value pairs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScopeAccount {
-    /// Their number.
+    /// The number of pairs.
     pub pairs: u64,
     /// The size of their keys and values. It may differ from the stored size by some overhead for each pair.
     pub bytes: u64,

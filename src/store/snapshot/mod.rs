@@ -1,5 +1,6 @@
-//! Snapshots: a list of files that are merged in key order into one base while it is read. Nothing is built ahead, no view is
-//! held open, and no write waits.
+//! Snapshots of the store. A snapshot only pins the current data files, so taking one copies nothing, holds no view
+//! open and does not block writes. Its reader merges those files in key order and streams the result as one *base*
+//! file: the complete state, without tombstones.
 
 pub(crate) mod backup;
 pub(crate) mod receive;
@@ -26,8 +27,8 @@ const PIECE_BYTES: usize = 256 << 10;
 
 const _: () = assert!(PIECE_BYTES <= limits::SNAPSHOT_CHUNK_BYTES);
 
-/// All pairs as of the newest file. Its files are kept until it is dropped and no reader still has to read them. Cheap
-/// to clone.
+/// All key-value pairs as of the newest data file's checkpoint. The files stay on disk for as long as the snapshot or
+/// one of its readers needs them. Cheap to clone.
 #[derive(Clone)]
 pub struct Snapshot {
     shared: Arc<Shared>,
@@ -75,12 +76,14 @@ impl Snapshot {
 pub struct SnapshotReader {
     shared: Arc<Shared>,
     pairs: Merge<Source>,
+    /// Used only to skip the keys of dropped scopes. The reader does not verify totals.
     integrity_check: Box<dyn Audit>,
     /// `None` once the trailer is written, or after a fault.
     encoder: Option<Encoder>,
     buffer: Vec<u8>,
     /// Finished bytes, handed out piece by piece.
     ready: Bytes,
+    /// Whether the reader gives up when disk space is short; see [`Self::yielding`].
     is_yielding: bool,
 }
 
@@ -92,7 +95,8 @@ impl SnapshotReader {
         Self { is_yielding: true, ..self }
     }
 
-    /// Errors: the reader is [yielding](Self::yielding), and the space of its files is needed.
+    /// Fails if this reader is [yielding](Self::yielding) and unfinished, and compaction needs the disk space of the
+    /// files that snapshots pin.
     pub fn check_space(&self) -> Result<(), Fault> {
         if self.is_yielding && self.encoder.is_some() && self.shared.needs_pinned_space.load(Ordering::Acquire) {
             return Err(Fault::full("the sender is short of disk space, and must compact its files first"));
@@ -133,7 +137,8 @@ impl Iterator for SnapshotReader {
         {
             self.encoder = None;
             self.buffer = Vec::new();
-            // Otherwise the node might become leader and hit the damage again after each start, before it has verified this file.
+            // If a file is damaged, make the next start verify all files before it serves. Otherwise the node might
+            // become leader after each restart, and hit the same damage again before it has verified that file.
             self.shared.files.invalidate_maps(fault.clone());
             return Some(Err(fault));
         }

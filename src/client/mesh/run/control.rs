@@ -1,4 +1,5 @@
-//! The state that the loops of a run share with each other and with the application: its status, and the stop signal.
+//! The status and the stop signal of a *run*: one call of a mailbox or engine runner's `run` method. The run's loops
+//! share them with each other and with the application.
 
 use std::{
     collections::BTreeMap,
@@ -63,14 +64,16 @@ pub enum RunStatus {
     Ended(StopReason),
 }
 
-/// A loop of a run. If several fail, the status names the first.
+/// A loop of a run. If several are failing, the status shows the error of the one that is declared first here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Activity {
+    /// Joining the mesh and renewing the lease.
     Membership,
     /// Writing links and services.
     Reports,
     /// Writing the node state and the subscriptions.
     Records,
+    /// Receiving messages from the mailbox.
     Receiving,
 }
 
@@ -81,7 +84,7 @@ pub(super) struct Control {
     status: watch::Sender<RunStatus>,
     /// Whether joins or lease renewals are currently failing.
     is_disconnected: watch::Sender<bool>,
-    /// Set when the run begins to end.
+    /// Set when shutdown starts. Handlers may still be running then.
     outcome: watch::Sender<Option<Result<StopReason>>>,
 }
 
@@ -135,7 +138,7 @@ impl Control {
         self.status.subscribe()
     }
 
-    /// Makes the run end. Only the first outcome counts.
+    /// Starts shutdown. Only the first outcome is kept.
     pub(super) fn end(&self, outcome: Result<StopReason>) {
         self.outcome.send_if_modified(|first| first.is_none() && first.replace(outcome).is_none());
     }
@@ -144,7 +147,7 @@ impl Control {
         self.outcome.borrow().is_some()
     }
 
-    /// Waits until the run begins to end, and returns its outcome.
+    /// Waits until shutdown starts, and returns the run's outcome.
     pub(super) async fn ending(&self) -> Result<StopReason> {
         let mut outcome = self.outcome.subscribe();
         let outcome = outcome.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());

@@ -1,4 +1,4 @@
-//! The runner of a plain mailbox.
+//! Runs a message handler on one mailbox. Unlike an engine's runner, it does not join a mesh.
 
 use std::sync::Arc;
 
@@ -35,8 +35,8 @@ impl MailboxRunner {
     /// Runs until it is [stopped](Self::stop), through any outage. A message is acknowledged when its handler returns
     /// `Ok`. If the handler fails or panics, the message is retried, and finally becomes a dead letter.
     ///
-    /// Errors: `InvalidArgument`, `Unauthenticated` or `PermissionDenied` at the start; `Fenced` or `NotFound` if the mailbox has a
-    /// fence or a lease, and that has ended; `Refused` if it has run before.
+    /// Errors: `InvalidArgument`, `Unauthenticated` or `PermissionDenied` at the start; `Fenced` or `NotFound` if the
+    /// mailbox's fencing token is stale or its lease has ended; `Refused` if this runner was started before.
     pub async fn run<F>(&self, handler: impl Fn(Delivery) -> F + Send + Sync + 'static) -> Result<StopReason>
     where
         F: Future<Output = Result<(), HandlerError>> + Send + 'static,
@@ -44,12 +44,13 @@ impl MailboxRunner {
         Box::pin(self.run_with(Handler::new(handler))).await
     }
 
-    /// Like [`run`](Self::run).
+    /// Like [`run`](Self::run), but takes a type-erased handler.
     #[doc(hidden)] // For the Python package.
     pub async fn run_with(&self, handler: Handler) -> Result<StopReason> {
         let Self { control, mailbox, options } = self;
         let _running = control.begin(&[Activity::Receiving])?;
         let worker = Worker { control: Arc::clone(control), options: options.clone(), handler, node: None };
+        // `false`: every message goes to the handler, and none is forwarded to another node.
         let mut dispatcher = Dispatcher::new(worker, false);
         tokio::select! {
             biased;

@@ -1,8 +1,10 @@
 //! Which web pages may call a node (CORS).
 //!
-//! A browser sends `Origin` with every POST. A request with an origin that `cluster.toml` does not name is refused, not merely
-//! hidden from the page, so that it changes nothing. That includes the node's own origin: a foreign page has it once its name is
-//! made to resolve to the node's address (DNS rebinding).
+//! A browser sends `Origin` with every POST. If `cluster.toml` does not list that origin, the request is rejected.
+//! Omitting the CORS headers would only hide the response from the page, and the request could still change data.
+//!
+//! Same-origin requests are not exempt: with DNS rebinding, an attacker points their own host name at the node, and
+//! their page's requests then look same-origin.
 
 use http::{
     HeaderMap, HeaderValue, Response, StatusCode,
@@ -19,14 +21,15 @@ const PREFLIGHT_MAX_AGE_S: u32 = 600;
 /// The headers of a response that a page may read. gRPC-Web sends errors in them.
 const EXPOSED: &str = "grpc-status, grpc-message, grpc-status-details-bin, retry-after";
 
-/// The origins whose pages may call.
+/// The allowed origins: `origins` under `[cors]` in `cluster.toml`.
 pub struct Origins(pub Vec<String>);
 
-/// The origin of a page that may call.
+/// The `Origin` header of a request that passed [`Origins::admit`].
 pub(super) struct Page(HeaderValue);
 
 impl Origins {
-    /// The page that a request comes from; `None` if it does not come from a browser. Errors: `PermissionDenied`.
+    /// Checks a request's `Origin` header. Returns `None` if there is none, as with clients other than browsers.
+    /// Errors: `PermissionDenied` if the origin is not allowed.
     pub(super) fn admit(&self, headers: &HeaderMap) -> Result<Option<Page>> {
         let Some(origin) = headers.get(ORIGIN) else { return Ok(None) };
         if self.0.iter().any(|allowed| origin == allowed) {
@@ -52,7 +55,7 @@ impl Page {
         response
     }
 
-    /// Lets the page read a response with these headers.
+    /// Adds the CORS headers that let the page read the response.
     pub(super) fn allow(self, headers: &mut HeaderMap) {
         headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, self.0);
         headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(EXPOSED));

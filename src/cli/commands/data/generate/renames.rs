@@ -61,6 +61,7 @@ fn ask<'c>(path: &str, candidates: &'c [String]) -> Result<Option<&'c String>, F
     Ok(None)
 }
 
+/// Whether a `--rename` or `--drop` argument refers to a collection (`COLLECTION`), not a field (`COLLECTION.FIELD`).
 fn names_collection(option: &str) -> bool {
     !option.split('=').next().unwrap_or_default().contains('.')
 }
@@ -148,7 +149,7 @@ impl<'f> RenameFinder<'f> {
             let declared_fields = schema(declared).fields;
             for (from, before) in removed {
                 let path = format!("{name}.{from}");
-                // A field whose subfields stay loses only its rules.
+                // If subfields are still declared, the field keeps its data and loses only its validation rules.
                 let keeps_values = declared_fields.keys().any(|field| is_within(field, &from));
                 if keeps_values || decided.iter().chain(hints.renames.keys()).any(|other| is_within(&path, other)) {
                     continue;
@@ -156,14 +157,17 @@ impl<'f> RenameFinder<'f> {
                 let is_taken =
                     |to: &str| hints.renames.iter().any(|(old, new)| is_within(old, &name) && is_within(to, new));
                 let mut candidates: Vec<_> = added.iter().filter(|(to, _)| !is_taken(to)).collect();
+                // Fields of the same type come first.
                 candidates.sort_by_key(|(_, after)| after.kind != before.kind);
                 let candidates: Vec<String> = candidates.into_iter().map(|(to, _)| to.clone()).collect();
                 if self.interactive {
                     hints.renames.extend(ask(&path, &candidates)?.map(|to| (path, to.clone())));
                 } else if !candidates.is_empty() {
+                    // `$ne: null` alone would miss arrays that contain a null.
                     let filter = json!({ "$or": [{ &from: { "$ne": null } }, { &from: { "$type": "array" } }] });
                     let count = broker.collection(hints.stored_name(existing)).count(&filter).await?;
                     self.undecided.add(&path, count, "value", &candidates);
+                    // Still undecided, but its subfields need no messages of their own.
                     decided.insert(path);
                 }
             }

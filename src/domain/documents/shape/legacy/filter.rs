@@ -1,4 +1,7 @@
-//! Legacy filters, for steps that name no rules, and the element conditions of their `$pull`.
+//! Parses and evaluates the MongoDB-style filters and `$pull` conditions of migration steps that use the legacy rules.
+//!
+//! Stored steps depend on this behaviour, so it is frozen. The [parent module](super) lists how it differs from filters
+//! in requests.
 
 use std::collections::BTreeMap;
 
@@ -42,6 +45,7 @@ pub(super) enum Node {
 
 #[derive(Debug)]
 pub(super) enum Condition {
+    /// A comparison, such as `$eq`, `$gt` or `$in`. A missing field is compared as null.
     Is(Check),
     Exists(bool),
     Size(usize),
@@ -93,7 +97,8 @@ impl Node {
 }
 
 impl Condition {
-    /// Whether it holds for one of the values; with `expands_lists`, also for an element of a value that is a list.
+    /// Whether the condition holds for a field. `values` are the values at the field's path, with `None` for a missing
+    /// one. With `expands_lists`, comparisons and regular expressions are also tried on each element of a list.
     fn matches(&self, values: &[Option<Value<'_>>], expands_lists: bool) -> bool {
         let any_unexpanded = |matches: &dyn Fn(&Value<'_>) -> bool| values.iter().flatten().any(matches);
         let any = |matches: &dyn Fn(&Value<'_>) -> bool| {
@@ -122,8 +127,8 @@ impl Condition {
 }
 
 impl ElementMatcher {
-    /// Parses which elements `$pull` removes: those that meet operators, those whose members match a filter, or those that
-    /// are equal to a value. Errors: `InvalidArgument` naming `location`.
+    /// Parses the argument of `$pull`: operators (`{"$gt": 1}`), a filter on an element's fields (`{"a": 1}`), or a
+    /// value to compare with. Errors: `InvalidArgument` naming `location`.
     pub(super) fn parse(text: &str, location: &str) -> Result<Self> {
         if text.trim_start().starts_with('{') {
             return Parser { conditions: 0, regexes: 1, for_documents: false }.element(text, location);
@@ -145,7 +150,7 @@ impl ElementMatcher {
     }
 }
 
-/// Whether a JSON object consists of operators: one of its members begins with `$`.
+/// Whether a JSON object is treated as operators, which it is if any of its keys begins with `$`.
 fn is_operators(members: &BTreeMap<String, &RawValue>) -> bool {
     members.keys().any(|name| name.starts_with('$'))
 }
@@ -154,9 +159,9 @@ fn is_operators(members: &BTreeMap<String, &RawValue>) -> bool {
 struct Parser {
     /// How many conditions there are so far.
     conditions: usize,
-    /// How many more regular expressions there may be.
+    /// How many more uses of `$regex` are allowed. It starts at 1 for `$pull`, and at 0 for a filter.
     regexes: usize,
-    /// Whether the filter is one for documents, and not for elements of lists.
+    /// True while paths refer to a document, false while they refer to a list element (`$elemMatch`, `$pull`).
     for_documents: bool,
 }
 

@@ -23,8 +23,8 @@ type BrokerClient interface {
 	// Drops a collection and all its documents immediately. FAILED_PRECONDITION if documents in other collections reference them.
 	DropCollection(ctx context.Context, in *DropCollectionRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Atomically swaps the names of two collections of a service. Documents, schemas and indexes move with their collections. Grants,
-	// access requests and retention rules stay with the names. FAILED_PRECONDITION if other documents reference either collection, or
-	// a migration of the service is in progress.
+	// access requests and retention rules stay with the names. FAILED_PRECONDITION if a field of any collection references either of
+	// them, or a migration of the service is in progress.
 	SwapCollections(ctx context.Context, in *SwapCollectionsRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Shows a collection.
 	ShowCollection(ctx context.Context, in *ShowCollectionRequest, opts ...grpc.CallOption) (*ShowCollectionResponse, error)
@@ -32,8 +32,9 @@ type BrokerClient interface {
 	ListCollections(ctx context.Context, in *ListCollectionsRequest, opts ...grpc.CallOption) (*ListCollectionsResponse, error)
 	// Finds documents that violate their collection's schema, one batch at a time. Requires permission to administer the collection.
 	ValidateCollection(ctx context.Context, in *ValidateCollectionRequest, opts ...grpc.CallOption) (*ValidateCollectionResponse, error)
-	// Inserts documents at one revision: all or none, or with `each` all that are valid. ALREADY_EXISTS for a duplicate id or unique
-	// value. RESOURCE_EXHAUSTED if the collection is full or its owner's quota is exceeded; this applies to all document writes.
+	// Inserts documents at one revision: all or none, or with `each` those that can be inserted. Without `each`, ALREADY_EXISTS for a
+	// duplicate id or unique value. RESOURCE_EXHAUSTED if the collection is full or its owner's quota is exceeded; this applies to
+	// all document writes.
 	Insert(ctx context.Context, in *InsertRequest, opts ...grpc.CallOption) (*InsertResponse, error)
 	// Reads a document by its id. NOT_FOUND if there is none.
 	GetDocument(ctx context.Context, in *GetDocumentRequest, opts ...grpc.CallOption) (*GetDocumentResponse, error)
@@ -289,8 +290,8 @@ type BrokerServer interface {
 	// Drops a collection and all its documents immediately. FAILED_PRECONDITION if documents in other collections reference them.
 	DropCollection(context.Context, *DropCollectionRequest) (*WriteResponse, error)
 	// Atomically swaps the names of two collections of a service. Documents, schemas and indexes move with their collections. Grants,
-	// access requests and retention rules stay with the names. FAILED_PRECONDITION if other documents reference either collection, or
-	// a migration of the service is in progress.
+	// access requests and retention rules stay with the names. FAILED_PRECONDITION if a field of any collection references either of
+	// them, or a migration of the service is in progress.
 	SwapCollections(context.Context, *SwapCollectionsRequest) (*WriteResponse, error)
 	// Shows a collection.
 	ShowCollection(context.Context, *ShowCollectionRequest) (*ShowCollectionResponse, error)
@@ -298,8 +299,9 @@ type BrokerServer interface {
 	ListCollections(context.Context, *ListCollectionsRequest) (*ListCollectionsResponse, error)
 	// Finds documents that violate their collection's schema, one batch at a time. Requires permission to administer the collection.
 	ValidateCollection(context.Context, *ValidateCollectionRequest) (*ValidateCollectionResponse, error)
-	// Inserts documents at one revision: all or none, or with `each` all that are valid. ALREADY_EXISTS for a duplicate id or unique
-	// value. RESOURCE_EXHAUSTED if the collection is full or its owner's quota is exceeded; this applies to all document writes.
+	// Inserts documents at one revision: all or none, or with `each` those that can be inserted. Without `each`, ALREADY_EXISTS for a
+	// duplicate id or unique value. RESOURCE_EXHAUSTED if the collection is full or its owner's quota is exceeded; this applies to
+	// all document writes.
 	Insert(context.Context, *InsertRequest) (*InsertResponse, error)
 	// Reads a document by its id. NOT_FOUND if there is none.
 	GetDocument(context.Context, *GetDocumentRequest) (*GetDocumentResponse, error)

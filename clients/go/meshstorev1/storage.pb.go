@@ -2784,7 +2784,7 @@ type FieldCondition struct {
 	// list or an object; for STARTS_WITH and ENDS_WITH a string; for IN and NIN a list of up to 1,000 items.
 	ValueJson string `protobuf:"bytes,3,opt,name=value_json,json=valueJson,proto3" json:"value_json,omitempty"`
 	// A missing field equals null, NE and NIN are the negations of EQ and IN, paths lead through lists, and a list matches if one of
-	// its elements does. MATCHES supports the full document filter syntax.
+	// its elements does. MATCHES supports the document filter syntax, except `$text`.
 	LikeMongodb bool `protobuf:"varint,4,opt,name=like_mongodb,json=likeMongodb,proto3" json:"like_mongodb,omitempty"`
 }
 

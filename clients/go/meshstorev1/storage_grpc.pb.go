@@ -105,8 +105,8 @@ type StorageClient interface {
 	// Commits a transaction, and returns the revision that contains its writes. If you retry the commit in its session, you get the
 	// outcome of the first attempt, even from another leader.
 	//
-	//   - ABORTED: the transaction conflicted with another write, which the error identifies; or it timed out; or the leader changed.
-	//     Nothing was written, and the transaction has ended.
+	//   - ABORTED: another write changed data that the transaction depends on, and the error names that data; or it timed out; or the
+	//     leader changed. Nothing was written, and the transaction has ended.
 	//   - FAILED_PRECONDITION: a change in the transaction was rejected earlier. The transaction stays open: roll it back, or commit it
 	//     with `despite_refusals`.
 	Commit(ctx context.Context, in *CommitTransactionRequest, opts ...grpc.CallOption) (*WriteResponse, error)
@@ -493,8 +493,8 @@ type StorageServer interface {
 	// Commits a transaction, and returns the revision that contains its writes. If you retry the commit in its session, you get the
 	// outcome of the first attempt, even from another leader.
 	//
-	//   - ABORTED: the transaction conflicted with another write, which the error identifies; or it timed out; or the leader changed.
-	//     Nothing was written, and the transaction has ended.
+	//   - ABORTED: another write changed data that the transaction depends on, and the error names that data; or it timed out; or the
+	//     leader changed. Nothing was written, and the transaction has ended.
 	//   - FAILED_PRECONDITION: a change in the transaction was rejected earlier. The transaction stays open: roll it back, or commit it
 	//     with `despite_refusals`.
 	Commit(context.Context, *CommitTransactionRequest) (*WriteResponse, error)

@@ -55,8 +55,8 @@ pub(crate) async fn freeze_memtable(shared: Arc<Shared>) {
 /// that installs a snapshot, which takes long for large data, would find the entries after it purged, need another
 /// snapshot, and so on.
 ///
-/// A lagging member cannot hold back more log than the disk has space for, since a member that never catches up would
-/// fill the disk.
+/// A lagging member cannot hold back more log than the disk can spare, since a member that never catches up would fill
+/// the disk.
 pub(crate) async fn advance_snapshot(shared: Arc<Shared>) {
     let store = shared.machine.store();
     let mut flushed = store.flushed();

@@ -7,7 +7,7 @@
 //! is in the ring, so a watcher can read any change that it is notified of.
 //!
 //! A [`Watcher`] reads the ring from its own position, one group at a time, and buffers nothing. There is no
-//! backpressure: if the ring drops a change that a watcher has not read yet, the watcher continues from the [`history`]
+//! backpressure: if the ring drops an unread change that concerns a watcher, the watcher continues from the [`history`]
 //! on disk, or gets `NoLongerCovered` if there is none. The memory for reads from histories is bounded across all
 //! watchers ([`read_ahead`]), and a [`LargeCommit`] stays on disk.
 //!

@@ -87,7 +87,7 @@ impl LogClock {
         self.reading.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    /// The longest interval between calls of [`Self::record_quorum_ack`] at which no time is lost.
+    /// How often to call [`Self::record_quorum_ack`]: well within `max_step`, so that no time is lost.
     pub(crate) fn tick_interval(&self) -> Duration {
         self.max_step / 5
     }

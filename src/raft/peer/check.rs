@@ -2,8 +2,8 @@
 //!
 //! It is in front of all services of that listener. So no handler is reached by an outsider, by a node that dialled a
 //! wrong address, or by one whose data directory is not the one that the cluster knows. There are exceptions for nodes
-//! that belong to no cluster yet: `Identify` is open to everybody, `Adopt` does not have to name this node's cluster,
-//! and neither does `Join` if the caller belongs to no cluster.
+//! that belong to no cluster yet: `Identify` needs no identity headers, `Adopt` does not have to name this node's
+//! cluster, and neither does `Join` if the caller belongs to no cluster.
 //!
 //! A process with a copy of a data directory makes the same claims as the original. So each process has a random id,
 //! and the members admit only the process that they reach at the node's recorded address. They check once per process.
@@ -64,7 +64,8 @@ impl IdentityLayer {
         Self { identity, node_info }
     }
 
-    /// Verifies and returns the caller of a request; `None` for `Identify`, which is open to any caller.
+    /// Verifies and returns the caller of a request; `None` for `Identify`, which needs no identity headers (but with
+    /// TLS, a node's certificate).
     ///
     /// Errors: `INVALID_ARGUMENT` if it is a client at the wrong port; `PERMISSION_DENIED` if it does not identify itself, or its
     /// certificate is for another node; `FAILED_PRECONDITION` if one of the two nodes is not the one that the other expects.

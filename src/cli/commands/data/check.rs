@@ -21,6 +21,8 @@ use crate::{
 
 /// The exit code if a check fails.
 const CHECK_FAILED: u8 = crate::failure::CONFLICT;
+/// The number of problems that the text output lists for each check.
+const MAX_LISTED_PROBLEMS: usize = 10;
 
 struct Validation {
     /// How many documents were checked.
@@ -72,6 +74,19 @@ pub(super) async fn validate(session: &Session, service: &str) -> Result<(), Fai
 struct Check {
     name: &'static str,
     problems: Vec<String>,
+}
+
+impl Check {
+    fn text(&self) -> String {
+        let Self { name, problems } = self;
+        let mark = if problems.is_empty() { "ok " } else { "NOT" };
+        let mut lines = vec![format!("{mark}  {name}")];
+        lines.extend(problems.iter().take(MAX_LISTED_PROBLEMS).map(|problem| format!("       {}", visible(problem))));
+        if problems.len() > MAX_LISTED_PROBLEMS {
+            lines.push(format!("       and {} more (all with --json)", problems.len() - MAX_LISTED_PROBLEMS));
+        }
+        lines.join("\n")
+    }
 }
 
 pub(super) async fn run(
@@ -135,13 +150,21 @@ pub(super) async fn run(
         .map(|Check { name, problems }| json!({ "check": name, "ok": problems.is_empty(), "wrong": problems }));
     let passed = checks.iter().all(|check| check.problems.is_empty());
     session.out.print(&json!({ "ok": passed, "checks": items.collect::<Vec<_>>() }), || {
-        let line = |Check { name, problems }: &Check| {
-            let mark = if problems.is_empty() { "ok " } else { "NOT" };
-            let problems: String =
-                problems.iter().take(10).map(|entry| format!("\n       {}", visible(entry))).collect();
-            format!("{mark}  {name}{problems}")
-        };
-        checks.iter().map(line).collect::<Vec<_>>().join("\n")
+        checks.iter().map(Check::text).collect::<Vec<_>>().join("\n")
     })?;
     if passed { Ok(()) } else { Err(Failure::Exit(CHECK_FAILED)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Check;
+
+    #[test]
+    fn a_check_counts_the_problems_that_it_does_not_list() {
+        let text =
+            |count: u32| Check { name: "indexes", problems: (1..=count).map(|n| n.to_string()).collect() }.text();
+        assert_eq!(text(0), "ok   indexes");
+        assert!(text(10).ends_with("\n       10"));
+        assert!(text(12).ends_with("\n       10\n       and 2 more (all with --json)"));
+    }
 }

@@ -25,15 +25,15 @@ const EXPOSED: &str = "grpc-status, grpc-message, grpc-status-details-bin, retry
 pub struct Origins(pub Vec<String>);
 
 /// The `Origin` header of a request that passed [`Origins::admit`].
-pub(super) struct Page(HeaderValue);
+pub(super) struct AllowedOrigin(HeaderValue);
 
 impl Origins {
     /// Checks a request's `Origin` header. Returns `None` if there is none, as with clients other than browsers.
     /// Errors: `PermissionDenied` if the origin is not allowed.
-    pub(super) fn admit(&self, headers: &HeaderMap) -> Result<Option<Page>> {
+    pub(super) fn admit(&self, headers: &HeaderMap) -> Result<Option<AllowedOrigin>> {
         let Some(origin) = headers.get(ORIGIN) else { return Ok(None) };
         if self.0.iter().any(|allowed| origin == allowed) {
-            return Ok(Some(Page(origin.clone())));
+            return Ok(Some(AllowedOrigin(origin.clone())));
         }
         Err(Error::PermissionDenied(format!(
             "pages of the origin {origin:?} may not call this node; add it to `origins` under [cors] in cluster.toml"
@@ -41,7 +41,7 @@ impl Origins {
     }
 }
 
-impl Page {
+impl AllowedOrigin {
     /// The response to a CORS preflight request.
     pub(super) fn preflight(&self, request: &HeaderMap) -> Response<Body> {
         let mut response = Response::new(Body::empty());

@@ -62,7 +62,7 @@ fn ask<'c>(path: &str, candidates: &'c [String]) -> Result<Option<&'c String>, F
 }
 
 /// Whether a `--rename` or `--drop` argument refers to a collection (`COLLECTION`), not a field (`COLLECTION.FIELD`).
-fn names_collection(option: &str) -> bool {
+fn refers_to_collection(option: &str) -> bool {
     !option.split('=').next().unwrap_or_default().contains('.')
 }
 
@@ -101,7 +101,7 @@ impl<'f> RenameFinder<'f> {
             let position = collections.iter().position(|collection| short_name(collection) == name)?;
             Some(collections.remove(position).name.clone())
         };
-        for text in self.request.renames.iter().filter(|text| names_collection(text)) {
+        for text in self.request.renames.iter().filter(|text| refers_to_collection(text)) {
             let (from, to) = text.split_once('=').unwrap_or_default();
             let Some((from, to)) = take(&mut removed, from).zip(take(&mut added, to)) else {
                 let rule = "must be COLLECTION=NAME, with a collection that is removed and one that is added, or COLLECTION.FIELD=NAME";
@@ -109,7 +109,7 @@ impl<'f> RenameFinder<'f> {
             };
             hints.collections.insert(from, to);
         }
-        for name in self.request.drops.iter().filter(|text| names_collection(text)) {
+        for name in self.request.drops.iter().filter(|text| refers_to_collection(text)) {
             if take(&mut removed, name).is_none() {
                 return Err(Failure::usage(format!(
                     "--drop {}: must be a collection that is removed, and not renamed",
@@ -182,7 +182,7 @@ impl<'f> RenameFinder<'f> {
             let pair = pairs.iter().find(|(existing, _)| short_name(existing) == name);
             pair.map(|(existing, declared)| removed_and_added(existing, declared)).unwrap_or_default()
         };
-        for text in self.request.renames.iter().filter(|text| !names_collection(text)) {
+        for text in self.request.renames.iter().filter(|text| !refers_to_collection(text)) {
             let Assignment { collection: name, field: from, value: to } =
                 parse_assignment(pairs, hints, text, "--rename")?;
             let (removed, added) = changed_fields(&name);
@@ -197,7 +197,7 @@ impl<'f> RenameFinder<'f> {
             hints.renames.insert(format!("{name}.{from}"), to.into());
         }
         let mut dropped = BTreeSet::new();
-        for text in self.request.drops.iter().filter(|text| !names_collection(text)) {
+        for text in self.request.drops.iter().filter(|text| !refers_to_collection(text)) {
             let path = parse_path(pairs, hints, text)
                 .filter(|(name, field)| changed_fields(name).0.iter().any(|(removed, _)| is_within(removed, field)))
                 .map(|(name, field)| format!("{name}.{field}"))

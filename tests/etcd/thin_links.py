@@ -200,7 +200,10 @@ def write_for(cluster: Cluster, seconds: float, value_bytes: int) -> float:
 
 
 def catch_up(cluster: Cluster, network: Network, seconds: float, value_bytes: int) -> float:
-    """The bytes per second at which a restarted follower receives what was written while it was down."""
+    """The bytes per second at which a restarted follower receives what was written while it was down.
+
+    The time is measured from when the follower listens again.
+    """
     leader, follower = cluster.leader(), cluster.follower()
     follower.kill()
     rate, network.bytes_per_second = network.bytes_per_second, float("inf")

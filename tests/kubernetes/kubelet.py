@@ -156,7 +156,7 @@ class Kubelet:
         self.home = home
         self.dns = Dns()
         self.pods: dict[str, Pod] = {}
-        # The address for the next pod with a given name. Other pods get an unused address.
+        # The address for the next pod with a given name. Other pods get an address that was never used before.
         self.next_ip: dict[str, str] = {}
         self.links = itertools.count()
         self.hosts = itertools.count(2)

@@ -63,7 +63,7 @@ pub enum Fault {
     Lasting(u64, Lasting),
     /// The current leader gets such a fault.
     LeaderLasting(Lasting),
-    /// Heals all permanent faults of links, disks and clocks.
+    /// Heals all permanent faults of links and clocks, and all hung disks.
     LastingEnds,
 }
 

@@ -96,7 +96,7 @@ enum Topic {
     RecordsNamespace,
     /// The same in the state
     RecordsState,
-    /// CPU time of a put with 5,000 watchers, each on a different key, and without them
+    /// CPU time of a put with 5,000 watchers, each on its own key that is never written, and without them
     Watchers,
 }
 

@@ -1,7 +1,7 @@
 //! Every edge of a node is tested against the same table of limits, under a cap on the node's memory.
 //!
-//! A new edge is a new [`Edge`], and a new limit a new row in [`assert_limits_enforced`]. Each flood sends the node
-//! several times as much data as its memory cap.
+//! A new edge is a new [`Edge`], and a new limit a new row in [`assert_limits_enforced`]. The requests or responses
+//! of each flood add up to several times the node's memory cap.
 
 pub mod calls;
 mod conversions;

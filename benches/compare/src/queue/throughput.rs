@@ -23,7 +23,8 @@ use crate::{
     systems::{Kind, Producer, Setup, System, Worker},
 };
 
-/// Maximum number of unacknowledged deliveries, unless the workers need more.
+/// Maximum number of deliveries that producers have sent and workers have not yet acknowledged, unless the workers need
+/// more.
 const BACKLOG: usize = 4_000;
 /// How many subscribers are created at once. In JetStream each waits for an election.
 const CONCURRENT_SUBSCRIBES: usize = 20;

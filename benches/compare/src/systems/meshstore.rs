@@ -218,7 +218,8 @@ impl Meshstore {
         Ok(())
     }
 
-    /// Starts `count` watches on separate connections, each on one state key that is never written.
+    /// Starts `count` watches, each on one state key that is never written. They share connections only with each
+    /// other.
     pub async fn watch_other_keys(&self, count: u64) -> Result<Vec<Box<dyn Events>>> {
         let numbers: Vec<u64> = (0..count).collect();
         let mut watches: Vec<Box<dyn Events>> = Vec::new();

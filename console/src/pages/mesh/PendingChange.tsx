@@ -1,4 +1,4 @@
-// A change that awaits confirmation (commit confirmed): its countdown, and the buttons that confirm or reject it.
+// A change that awaits confirmation (commit confirmed): its countdown, and the buttons that confirm or undo it.
 
 import type { JSX } from 'preact';
 import { useEffect, useMemo, useState } from 'preact/hooks';

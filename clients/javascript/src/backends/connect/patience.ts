@@ -2,7 +2,7 @@
 //
 // A plain timeout also fires if this process was too busy to read the response, or if the request is still queued
 // behind others. Retrying makes both worse. So time is counted in timer ticks, of which a busy process gets fewer, and
-// the count restarts whenever the node responds to a request that is at least as old as this one.
+// the count restarts whenever the node responds to a request that was sent before this one's first tick.
 
 const TICK_MS = 250;
 

@@ -63,7 +63,7 @@ export interface Database {
   /** Applies all changes and advances the head if it is still `parent`. Otherwise changes nothing and returns false. */
   commit(commit: Commit): Promise<boolean>;
 
-  /** Writes unversioned records (hints and garbage) outside a commit. It need not be atomic. */
+  /** Writes or deletes unversioned records (hints and garbage) outside a commit. It need not be atomic. */
   write(changes: Changes): Promise<void>;
 
   /**

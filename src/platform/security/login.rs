@@ -2,7 +2,7 @@
 //!
 //! The slow hash of a password is the seed of an Ed25519 key, of which the cluster stores only the public half. A login
 //! derives the key again, and signs a token with it. So a login writes nothing, every node can verify its token, a new
-//! password invalidates all tokens, and access to a disk or a backup is not enough to forge a token.
+//! password invalidates all tokens, and read access to a disk or a backup is not enough to forge a token.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use meshstore_api::{Error, Result, model::principal::LOGIN_TOKEN_PREFIX};

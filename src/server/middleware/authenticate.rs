@@ -1,7 +1,7 @@
 //! Authentication: finds the principal of a call from its client certificate or token.
 //!
-//! It runs before forwarding, so an unauthenticated request never leaves this node. A node without TLS knows only users
-//! who have logged in; all others are anonymous.
+//! It runs before forwarding, so a request that fails authentication never leaves this node. A node without TLS knows
+//! only users who have logged in; all others are anonymous.
 //!
 //! A client that speaks plain text to a node with TLS is not disconnected, but gets the reason as the status of each call. Clients of
 //! gRPC show that status, while a closed connection would make them reconnect without end.

@@ -49,7 +49,7 @@ pub(super) struct RequestCall<'a> {
 
 impl RequestCall<'_> {
     /// Sends the request unless it was already sent, and waits a limited time for the reply. Errors: `NotFound` if the
-    /// mailbox has no consumer; those of sending.
+    /// mailbox has no consumer or no node offers the service; those of sending.
     pub(super) async fn run(self, caller: Caller) -> Result<RequestState> {
         let Self { node, request, expires_at, .. } = &self;
         let deadline = caller.deadline;

@@ -1,6 +1,6 @@
 //! All limits on what a node accepts, in one place. The compiler checks the relations between them. These limits may
-//! change with any release. Limits that affect how log entries are applied must never change, and are in
-//! `core/constants.rs` instead.
+//! change with any release. Limits that affect how log entries are applied change only with a new apply version,
+//! and are in `core/constants.rs` instead.
 
 /// Largest value of one record, in bytes.
 pub const VALUE_BYTES: usize = 1 << 20;

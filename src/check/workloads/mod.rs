@@ -175,7 +175,7 @@ pub trait Workload: Send + Sync + 'static {
     }
     /// Makes one client's calls, until the stage closes.
     fn work(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, ()>;
-    /// Makes the final reads, after all faults are healed.
+    /// Makes the final reads, after all faults are healed. Implementations repeat a read until it succeeds.
     fn conclude(self: Arc<Self>, worker: Worker) -> BoxFuture<'static, Result<()>>;
     /// Checks the history.
     fn verdict(&self) -> Verdict;

@@ -1,8 +1,8 @@
 //! A network with cut, slow and throttled links, below TLS.
 //!
-//! A cut link drops traffic silently, and data sent in the meantime arrives once it is healed, as with TCP. Between two
-//! nodes, the dialling node injects the faults of both directions, since only it knows the other's identity. The HTTP
-//! listener has no faults, so that the console and metrics remain available.
+//! A cut link holds traffic back without an error, and data sent in the meantime arrives once it is healed, as with
+//! TCP. Between two nodes, the dialling node injects the faults of both directions, since only it knows the other's
+//! identity. The HTTP listener has no faults, so that the console and metrics remain available.
 //!
 //! All connections that a node has dialled to one peer share that link's bandwidth fairly, as TCP flows do. A link that
 //! drops large packets stalls a connection at its first large write, because TCP would retransmit that packet forever.

@@ -189,8 +189,8 @@ impl Copier {
         send_batch(&mut self.to, path::IMPORT, kvs, |kvs| ImportRequest { kvs, revision: *revision }).await
     }
 
-    /// Grants a lease on the target, or renews it if it exists. Returns false if the lease has expired on the source,
-    /// which has then deleted its keys.
+    /// Grants a lease on the target, or renews it if it exists. Returns false if the lease has expired or was revoked
+    /// on the source, which has then deleted its keys.
     async fn copy_lease(&mut self, id: i64) -> Result<bool, Failure> {
         if let Some(exists) = self.leases.get(&id) {
             return Ok(*exists);

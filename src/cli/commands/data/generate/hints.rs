@@ -78,7 +78,7 @@ pub(super) async fn find_populated(
 }
 
 /// Collects the backfill values for newly required fields, and returns a message for each field that needs one but has
-/// none. Errors: `Usage` for a malformed `--fill`.
+/// none. Errors: `Usage` for a `--fill` that is malformed or names no existing collection.
 pub(super) async fn find_fills(
     broker: &Broker,
     existing: &[Collection],

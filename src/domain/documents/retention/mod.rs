@@ -6,7 +6,7 @@
 //! under an old policy is never applied.
 //!
 //! [`expiry`] finds and deletes expired documents. `backup` decides when that happens, and archives the documents
-//! first.
+//! first if the policy requires it.
 //!
 //! Unlike a time to live, retention does not use the core's expiry: that counts from the last write, cannot wait for an
 //! archive, and would have to be rewritten in every document when the policy changes.

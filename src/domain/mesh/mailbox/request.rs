@@ -1,8 +1,8 @@
 //! Requests: messages whose sender waits for a reply.
 //!
-//! A request has a record of its own besides its message. The record expires shortly after its timeout. It keeps a
-//! retried call from sending the request again, and receives the reply. So a reply needs neither a mailbox nor a
-//! deletion, and survives a change of the leader. Reply and timeout both overwrite the record, so only one of them
+//! A request has a record of its own besides its message. The record expires shortly after the request's timeout. It
+//! keeps a retried call from sending the request again, and receives the reply. So a reply needs neither a mailbox nor
+//! a deletion, and survives a change of the leader. Reply and timeout both overwrite the record, so only one of them
 //! happens.
 
 use std::collections::BTreeMap;

@@ -159,7 +159,7 @@ pub mod presence {
     //!
     //! A [`Presence`] is a lease, which is renewed like any other, and a fence. The store ends the lease when another
     //! process takes the node's name or the node is removed. So the process learns of that at its next renewal, and
-    //! until then the fence rejects its writes.
+    //! until then its fenced writes are rejected.
 
     pub use meshstore_client::presence::{
         ApplyFailure, DRAINED, FoundPaths, Graph, GraphChange, GraphItem, Link, Links, Metric, NodePair, Observation,

@@ -2,7 +2,7 @@
 //!
 //! A [`Presence`] is a lease, which is renewed like any other, and a fence. The store ends the lease when another
 //! process takes the node's name or the node is removed. So the process learns of that at its next renewal, and until
-//! then the fence rejects its writes.
+//! then its fenced writes are rejected.
 
 use std::time::Duration;
 

@@ -16,7 +16,6 @@ part_loses_its_lane() { kill -KILL 0; }
 part_rust() { "$TEST_PROGRAM" --ignored --exact runner::driven_needs_a_missing_program; }
 part_waits() { timeout 60 sh -c 'until [ -e "$DIRECTORY/signal" ]; do sleep 0.01; done'; }
 part_signals() { mkdir "$DIRECTORY/signal"; }
-part_defers() { defer slow; }
 begin_run "$DIRECTORY/results"
 echo 'leaves_out: one .*' >"$DIRECTORY/allowed"
 run_parts 2 "$@"
@@ -77,39 +76,4 @@ fn in_ci_a_skip_fails_unless_it_is_allowed() {
         let Run { is_green, output } = run("true", &[part]);
         assert!(!is_green && output.contains("does not allow in CI"), "{output}");
     }
-}
-
-#[test]
-fn a_deferred_part_is_named_and_counts_as_skipped() {
-    let Run { is_green, output } = run("true", &["defers"]);
-    assert!(is_green && output.ends_with("run: scripts/test slow\n1 passed, 0 failed, 1 skipped\n"), "{output}");
-}
-
-/// Runs a script that knows the parts of the second tier, and returns its output.
-fn with_second_tier(script: &str) -> String {
-    let directory = tempfile::tempdir().unwrap();
-    let mut bash = Command::new("bash");
-    bash.args(["-euc", &format!("source tests/support/second_tier.sh; {script}")]);
-    let output = bash.env("DIRECTORY", directory.path()).current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stdout).unwrap()
-}
-
-#[test]
-fn a_change_selects_the_parts_that_it_can_break() {
-    let affected_by = |file: &str| {
-        with_second_tier(&format!(
-            r#"cd "$DIRECTORY"; git init -q; base=$(git write-tree); install -D /dev/null {file}; git add .; affected_parts $base"#
-        ))
-    };
-    let parts = affected_by("src/raft/log/writer.rs");
-    assert!(parts.starts_with("chaos\nsimulation-long\nupgrade\nchaos-regress\n"), "{parts}");
-    assert_eq!(affected_by("clients/go/client.go"), "go-long\nengines\n");
-    assert_eq!(affected_by("README.md"), "");
-}
-
-/// A renamed input path would never select its part.
-#[test]
-fn every_input_of_a_part_exists() {
-    assert_eq!(with_second_tier(r#"for path in ${inputs[*]}; do [ -e "${path#:!}" ] || echo "$path"; done"#), "");
 }

@@ -28,7 +28,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # the upgrade test builds earlier releases
+          fetch-depth: 0 # the upgrade test builds the latest release
       - uses: actions/setup-node@v4
         with:
           node-version: 20
@@ -43,9 +43,9 @@ jobs:
           apt-get update && apt-get install -y python3-venv
       - name: Test a pull request
         if: github.event_name == 'pull_request'
-        env:
-          BASE: ${{ github.event.pull_request.base.sha }}
-        run: scripts/test since "$BASE"
+        run: |
+          scripts/test
+          scripts/test gate
       - name: Test everything
         if: github.event_name != 'pull_request'
         run: scripts/test all

@@ -5,6 +5,10 @@
 # shellcheck disable=SC2034
 cache=${MESHSTORE_CI_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/meshstore-ci}
 
+# The commit of the release from which a rolling upgrade is supported.
+# shellcheck disable=SC2034
+latest_release=70f14f1c
+
 # The exit code of a check that this machine cannot run, as in Automake and Meson.
 EXIT_SKIPPED=77
 

@@ -9,11 +9,7 @@ begin_run() {
     started=()
     rm -rf "$results"
     mkdir -p "$results"
-    : >"$results/deferred"
 }
-
-# defer PART: leaves out a part for lack of time. The summary counts it as skipped.
-defer() { echo "$1" >>"$results/deferred"; }
 
 minutes() { printf '%d:%02d' $(($1 / 60)) $(($1 % 60)); }
 
@@ -121,10 +117,6 @@ summarise() {
             fi
         done < <(sort -u "$results/$part.skipped")
     done
-    while read -r part; do
-        printf '%-17s deferred: it does not fit into the time limit; run: scripts/test %s\n' "$part" "$part"
-        skipped=$((skipped + 1))
-    done <"$results/deferred"
     echo "$passed passed, $failed failed, $skipped skipped"
     [ $failed = 0 ]
 }

@@ -206,7 +206,7 @@ fn links_and_paths_resolve() {
     let quoted_path = Regex::new(r"`((?:src|tests|scripts|docs|benches|packaging)/[\w./-]+)[` ]").unwrap();
     let source_file = Regex::new(r"`(\w+/[\w/]+\.rs)`").unwrap();
     let mut broken = Vec::new();
-    let top = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md"].map(str::to_owned);
+    let top = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"].map(str::to_owned);
     for page in pages("docs").into_iter().chain(top) {
         let text = read(&page);
         for found in link.captures_iter(&text) {

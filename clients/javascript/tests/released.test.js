@@ -1,4 +1,4 @@
-// The stores that release a2701bd wrote in SQLite and IndexedDB. The other backends are in `databases/released.test.js`.
+// The stores that the releases wrote in SQLite and IndexedDB. The other backends are in `databases/released.test.js`.
 
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -8,16 +8,16 @@ import { expect, onTestFinished, test } from 'vitest';
 import { openForTest } from './support/backends.js';
 import { executablePath, launch, restoreIndexedDb, serve } from './support/chromium.js';
 import { scratch } from './support/cluster.js';
-import { fixture, recordedContent } from './support/fixtures.js';
+import { fixture, recordedContent, RELEASES } from './support/fixtures.js';
 import { AFTER_WRITING, contentOf, continueWriting } from './support/released.js';
 
-test('a released store in SQLite is read and written', async () => {
+test.each(RELEASES)('the store of %s in SQLite is read and written', async (release) => {
   const home = scratch();
   onTestFinished(() => home.remove());
   const options = { backend: 'sqlite', path: join(home.path, 'store.db') };
-  writeFileSync(options.path, fixture('sqlite.db'));
+  writeFileSync(options.path, fixture(release, 'sqlite.db'));
   const storage = await openForTest(options);
-  expect(await contentOf(storage)).toMatchObject(recordedContent('sqlite'));
+  expect(await contentOf(storage)).toMatchObject(recordedContent(release, 'sqlite'));
   expect(await continueWriting(storage)).toEqual(AFTER_WRITING);
 
   const users = storage.namespace('users');
@@ -35,17 +35,17 @@ test('a released store in SQLite is read and written', async () => {
   expect(await contentOf(await openForTest(options))).toEqual(written);
 });
 
-test.skipIf(!executablePath)('a released store in IndexedDB is read and written', async () => {
+test.skipIf(!executablePath).each(RELEASES)('the store of %s in IndexedDB is read and written', async (release) => {
   const [site, browser] = [await serve(), await launch()];
   onTestFinished(() => Promise.all([browser.close(), site.close()]));
   const tab = await browser.newPage();
   await tab.goto(site.origin);
-  await tab.evaluate(restoreIndexedDb, String(fixture('indexeddb.dump')));
+  await tab.evaluate(restoreIndexedDb, String(fixture(release, 'indexeddb.dump')));
   const { content, written } = await tab.evaluate(async () => {
     const storage = await window.meshstore.open({ backend: 'indexeddb', name: 'released' });
     const { released } = window;
     return { content: await released.contentOf(storage), written: await released.continueWriting(storage) };
   });
-  expect(content).toMatchObject(recordedContent('indexeddb'));
+  expect(content).toMatchObject(recordedContent(release, 'indexeddb'));
   expect(written).toEqual(AFTER_WRITING);
 });

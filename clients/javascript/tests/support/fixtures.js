@@ -1,12 +1,14 @@
-// The files that release a2701bd wrote with each backend.
+// The files that the releases wrote with each backend.
 
 import { readFileSync } from 'node:fs';
 
-export function fixture(file) {
-  return readFileSync(new URL(`../../../../tests/released/a2701bd/backends/${file}`, import.meta.url));
+export const RELEASES = ['a2701bd', '70f14f1c'];
+
+export function fixture(release, file) {
+  return readFileSync(new URL(`../../../../tests/released/${release}/backends/${file}`, import.meta.url));
 }
 
 /** What the release read from its store. */
-export function recordedContent(backend) {
-  return JSON.parse(fixture(`expected/${backend}.json`));
+export function recordedContent(release, backend) {
+  return JSON.parse(fixture(release, `expected/${backend}.json`));
 }

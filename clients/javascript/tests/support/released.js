@@ -1,4 +1,4 @@
-// The checks of the stores that release a2701bd wrote. They run in Node.js and in browsers.
+// The checks of the stores that the releases wrote. They run in Node.js and in browsers.
 
 export { contentOf } from '../../../../tests/released/a2701bd/backends/content.mjs';
 

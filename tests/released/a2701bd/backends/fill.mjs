@@ -1,10 +1,11 @@
-// Wrote the fixtures of this folder, and recorded what the release reads from them.
+// Writes the fixtures of a release into its folder `backends`, and records what the release reads from them.
 //
-//   node fill.mjs PACKAGE BACKEND...     PACKAGE is clients/javascript of the release, built; only sqlite needs its native module
+//   node fill.mjs PACKAGE FOLDER BACKEND...
 //
+// PACKAGE is clients/javascript of the release, built; only sqlite needs its native module.
 // It starts the servers and Chromium like the tests of the npm package, so that must be built, too.
 
-import { copyFileSync, writeFileSync } from 'node:fs';
+import { copyFileSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 
@@ -17,8 +18,8 @@ const NAME = 'released';
 /** Longer than the TTL of the value that expires. */
 const EXPIRY_MS = 300;
 
-const [release, ...backends] = process.argv.slice(2);
-const here = (file) => join(import.meta.dirname, file);
+const [release, folder, ...backends] = process.argv.slice(2);
+const output = (file) => join(folder, file);
 const meshstore = await import(resolve(release, 'dist/node.js'));
 
 async function fillAndClose(options) {
@@ -38,8 +39,10 @@ async function inServer(backend) {
   const server = await SERVERS[backend].start();
   try {
     const options = { backend, url: server.url(), name: NAME };
+    // With a memory limit, the entries of the undo log have offsets.
+    if (backend === 'redis') await server.send('CONFIG', 'SET', 'maxmemory', '64mb');
     await fillAndClose(options);
-    writeFileSync(here(`${backend}.dump`), await server.dump(NAME));
+    writeFileSync(output(`${backend}.dump`), await server.dump(NAME));
     return await read(options);
   } finally {
     await server.stop();
@@ -51,7 +54,7 @@ async function inSqlite() {
   try {
     const options = { backend: 'sqlite', path: join(home.path, 'store.db') };
     await fillAndClose(options);
-    copyFileSync(options.path, here('sqlite.db'));
+    copyFileSync(options.path, output('sqlite.db'));
     return await read(options);
   } finally {
     home.remove();
@@ -61,7 +64,7 @@ async function inSqlite() {
 async function inIndexedDb() {
   const script = await bundle(`
     import * as meshstore from ${JSON.stringify(resolve(release, 'dist/browser.js'))};
-    import { contentOf, fill } from ${JSON.stringify(here('content.mjs'))};
+    import { contentOf, fill } from ${JSON.stringify(join(import.meta.dirname, 'content.mjs'))};
     const open = () => meshstore.open({ backend: 'indexeddb', name: '${NAME}' });
     window.release = {
       fill: () => open().then((storage) => fill(storage, meshstore).then(() => storage.close())),
@@ -75,7 +78,7 @@ async function inIndexedDb() {
     await tab.waitForFunction(() => window.release);
     await tab.evaluate(() => window.release.fill());
     await sleep(EXPIRY_MS);
-    writeFileSync(here('indexeddb.dump'), await tab.evaluate(dumpIndexedDb, NAME));
+    writeFileSync(output('indexeddb.dump'), await tab.evaluate(dumpIndexedDb, NAME));
     return await tab.evaluate(() => window.release.read());
   } finally {
     await browser.close();
@@ -83,7 +86,8 @@ async function inIndexedDb() {
   }
 }
 
+mkdirSync(output('expected'), { recursive: true });
 for (const backend of backends) {
   const content = await ({ sqlite: inSqlite, indexeddb: inIndexedDb }[backend] ?? inServer)(backend);
-  writeFileSync(here(`expected/${backend}.json`), `${JSON.stringify(content, null, 1)}\n`);
+  writeFileSync(output(`expected/${backend}.json`), `${JSON.stringify(content, null, 1)}\n`);
 }

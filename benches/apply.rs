@@ -13,16 +13,16 @@ use std::{
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use meshstore::{
+use meshstore_api::model::keyspace::INDEX_MESSAGE_UNLISTED;
+use meshstore_api::{
     error::Fault,
     model::{
         Entry, Key, Outcome, ScopeId, key, keyspace,
         proposal::{Action, Batch, Guards, Proposal},
         transaction::{Compare, Operation, Put, Transaction},
     },
-    state::{Base, State},
 };
-use meshstore_api::model::keyspace::INDEX_MESSAGE_UNLISTED;
+use meshstore_core::{Base, State};
 
 const BATCH: u64 = 64;
 const VALUE: &[u8] = &[b'v'; 256];

@@ -8,17 +8,15 @@ use std::hint::black_box;
 
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use meshstore::{
-    layers::mesh::message,
-    model::{
-        Record,
-        mesh::Message,
-        proposal::{Action, Batch, Call, Guards, Proposal},
-        transaction::Operation,
-    },
-    state::stored,
-    storage::codec::{self, Kind},
+use meshstore_api::model::{
+    Record,
+    mesh::Message,
+    proposal::{Action, Batch, Call, Guards, Proposal},
+    transaction::Operation,
 };
+use meshstore_core::stored;
+use meshstore_domain::mesh::message;
+use meshstore_store::codec::{self, Kind};
 
 const VALUE_BYTES: usize = 256;
 const PROPOSALS: usize = 64;

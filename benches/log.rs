@@ -8,13 +8,11 @@ use std::{hint::black_box, path::Path, sync::mpsc};
 
 use bytes::Bytes;
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
-use meshstore::{
-    environment::{Environment, disk::OpenMode},
-    model::Position,
-    raft::{
-        log::{Log, Options},
-        types::{Command, LogEntry, Payload, log_id_of},
-    },
+use meshstore_api::model::Position;
+use meshstore_platform::{Environment, disk::OpenMode};
+use meshstore_raft::{
+    log::{Log, Options},
+    types::{Command, LogEntry, Payload, log_id_of},
 };
 use openraft::entry::RaftEntry;
 

@@ -6,13 +6,11 @@ use std::{hint::black_box, ops::Bound, sync::Arc};
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use meshstore::{
-    environment::{Disk, disk::RealDisk},
-    storage::{
-        Checkpoint,
-        file::{FileKind, Reader, Writer},
-        memtable::Memtable,
-    },
+use meshstore_platform::{Disk, disk::RealDisk};
+use meshstore_store::{
+    Checkpoint,
+    file::{FileKind, Reader, Writer},
+    memtable::Memtable,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 

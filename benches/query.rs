@@ -11,21 +11,21 @@ use std::{
 
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use meshstore::{
-    Error,
+use meshstore::Error;
+use meshstore_api::{
     error::Fault,
-    layers::{
-        Write,
-        kv::{index, namespace, query, write},
-        query::{Document, filter::Matcher},
-    },
     model::{
         filter::Filter,
         kv::{NamespaceSettings, Set, Value},
         proposal::{Action, Batch, Guards, Proposal},
         query::{Query, SortField},
     },
-    state::{Base, State, View, view::Source},
+};
+use meshstore_core::{Base, State, View, view::Source};
+use meshstore_domain::{
+    Write,
+    kv::{index, namespace, query, write},
+    query::{Document, filter::Matcher},
 };
 
 const VALUES: u64 = 100_000;

@@ -15,8 +15,5 @@ mod contract;
 mod corpus;
 mod docs;
 mod formats;
-#[cfg(feature = "sqlite")]
-#[path = "released/rust/mod.rs"]
-mod released;
 mod runner;
 mod tidy;

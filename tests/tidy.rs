@@ -70,8 +70,6 @@ const BANNED: &[(&str, &[&str], &str)] = &[
     ("tonic", &["src/server/execution/"], "it also serves stores that have no network"),
     ("rustix::fs::fsync", &["src/"], "on macOS it is not durable, unlike `File::sync_all`"),
     ("rustix::fs::fdatasync", &["src/"], "macOS lacks it, unlike `File::sync_data`"),
-    ("crate::rpc", &["src/server/"], "it only keeps released paths"),
-    ("crate::operations", &["src/server/"], "it only keeps released paths"),
 ];
 
 /// The folders of the server. Each may import only those after it.
@@ -80,7 +78,6 @@ const SERVER_FOLDERS: &[&str] = &["supervisor", "edges", "services", "middleware
 /// The same for all modules of the domain.
 const DOMAIN_MODULES: &[&str] = &[
     // Features that span layers.
-    "compat",
     "erasure",
     "transaction",
     "outcome",
@@ -489,6 +486,6 @@ fn the_source_scanner_parses_code_correctly() {
 fn the_console_knows_every_audited_operation() {
     let path = "console/src/pages/audit/operations.ts";
     let text = fs::read_to_string(root().join(path)).unwrap();
-    let unknown = meshstore::model::audit::OPERATIONS.iter().filter(|name| !text.contains(&format!("'{name}'")));
+    let unknown = meshstore_api::model::audit::OPERATIONS.iter().filter(|name| !text.contains(&format!("'{name}'")));
     assert_none_broken(&unknown.map(|name| format!("{path}: list the operation {name}")).collect::<Vec<_>>());
 }

@@ -26,8 +26,8 @@ use meshstore::{
     Client,
     backends::Loopback,
     client::{Isolation, Permission, TypedDocuments},
-    model::migration::{MigrationState, NewMigration},
 };
+use meshstore_api::model::migration::{MigrationState, NewMigration};
 use serde_json::json;
 use types::{Data, Sessions, SessionsDevice, Users, UsersRole};
 

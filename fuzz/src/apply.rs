@@ -4,16 +4,16 @@
 //! sessions; the totals recorded for each scope match the stored pairs; and both replicas reach the same state.
 
 use bytes::Bytes;
-use meshstore::{
+use meshstore_api::{
     error::Fault,
     model::{
         Entry, Key, Outcome, Reference, ReferenceMode, ScopeId, key, keyspace,
         proposal::{Action, Batch, Call, Guards, Proposal},
         transaction::{Compare, NumberField, Operation, Put, Relation, ScopeField, ScopeSettings, Transaction},
     },
-    state::{Applied, Base, Meta, State, session::Sessions},
-    storage::codec,
 };
+use meshstore_core::{Applied, Base, Meta, State, session::Sessions};
+use meshstore_store::codec;
 use meshstore_test_support::state_machine::{Pairs, logged};
 
 use super::input::Input;

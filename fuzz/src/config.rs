@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
-use meshstore::config::{Address, Config, Flags};
+use meshstore_platform::config::{Address, Config, Flags};
 
 use super::input::Input;
 

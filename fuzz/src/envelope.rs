@@ -5,24 +5,20 @@
 
 use std::{fmt::Debug, path::Path, sync::Arc};
 
-use meshstore::{
-    environment::Disk,
-    model::{
-        Key, Outcome, Position, Record,
-        proposal::{Batch, Proposal},
-    },
-    node::identity::Directory,
-    raft::{
-        monitor::divergence::Check,
-        types::{LogEntry, StoredMembers, StoredMembershipAt, StoredVote},
-    },
-    state::Meta,
-    storage::{
-        Archive,
-        codec::{
-            DecodeError, HEADER_BYTES, Kind, {self},
-        },
-    },
+use meshstore_api::model::{
+    Key, Outcome, Position, Record,
+    proposal::{Batch, Proposal},
+};
+use meshstore_core::Meta;
+use meshstore_node::identity::Directory;
+use meshstore_platform::Disk;
+use meshstore_raft::{
+    monitor::divergence::Check,
+    types::{LogEntry, StoredMembers, StoredMembershipAt, StoredVote},
+};
+use meshstore_store::{
+    Archive,
+    codec::{self, DecodeError, HEADER_BYTES, Kind},
 };
 use meshstore_test_support::sim_disk::SimDisk;
 use serde::{Serialize, de::DeserializeOwned};
@@ -136,7 +132,7 @@ fn manifest(payload: &[u8]) {
 }
 
 fn write(disk: &SimDisk, path: &str, bytes: &[u8]) {
-    use meshstore::environment::disk::OpenMode;
+    use meshstore_platform::disk::OpenMode;
     let file = disk.open(Path::new(path), OpenMode::Create).expect("the disk works");
     file.write_all_at(bytes, 0).expect("the disk works");
 }

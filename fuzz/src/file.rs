@@ -9,17 +9,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use meshstore::{
-    environment::{Disk, disk::OpenMode},
-    error::Fault,
-    model::Position,
-    storage::{
-        Checkpoint,
-        codec::{
-            Kind, {self},
-        },
-        file::{Encoder, FileKind, Header, Reader},
-    },
+use meshstore_api::{error::Fault, model::Position};
+use meshstore_platform::{Disk, disk::OpenMode};
+use meshstore_store::{
+    Checkpoint,
+    codec::{self, Kind},
+    file::{Encoder, FileKind, Header, Reader},
 };
 use meshstore_test_support::sim_disk::SimDisk;
 use xxhash_rust::xxh3::Xxh3;

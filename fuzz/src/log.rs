@@ -20,18 +20,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use meshstore::{
-    environment::{Disk, Step, Worker, disk::OpenMode},
-    error::Fault,
-    model::Position,
-    raft::{
-        log::{Log, Options},
-        types::{LogEntry, StoredVote},
-    },
-    storage::codec::{
-        HEADER_BYTES, Kind, {self},
-    },
+use meshstore_api::{error::Fault, model::Position};
+use meshstore_platform::{Disk, Step, Worker, disk::OpenMode};
+use meshstore_raft::{
+    log::{Log, Options},
+    types::{LogEntry, StoredVote},
 };
+use meshstore_store::codec::{self, HEADER_BYTES, Kind};
 use meshstore_test_support::sim_disk::SimDisk;
 
 use super::{

@@ -3,16 +3,12 @@
 use std::fmt::Debug;
 
 use bytes::Bytes;
-use meshstore::{
-    proto::v1,
-    raft::{
-        network::identity::{from_hex, hex},
-        wire,
-    },
-    storage::codec::{
-        DecodeError, Kind, {self},
-    },
+use meshstore::proto::v1;
+use meshstore_raft::{
+    network::identity::{from_hex, hex},
+    wire,
 };
+use meshstore_store::codec::{self, DecodeError, Kind};
 use prost::Message;
 
 use super::input::Input;

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meshstore::{
-    Error, Result,
+use meshstore::{Cause, Error, Result};
+use meshstore_api::{
     error::Fault,
     model::{
         Outcome,
         proposal::{Action, Batch, Guards, Proposal},
         transaction::Compare,
     },
-    state::{Commit, Meta, State, View, view::Source},
 };
+use meshstore_core::{Commit, Meta, State, View, view::Source};
 use meshstore_test_support::state_machine::{Pairs, logged};
 
 /// A state machine and its key-value pairs. Cloning is cheap, because the pairs are copied on write.
@@ -76,11 +76,11 @@ impl Source for PairsSource {
     }
 
     fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
-        use meshstore::state::Base;
+        use meshstore_core::Base;
         Ok(self.0.range(start, end, limit).expect("a map does not fail"))
     }
 
     fn fault(&self, fault: Fault) -> Error {
-        Error::Unavailable { reason: fault.to_string(), leader: None }
+        Error::unavailable(Cause::Other, fault.to_string())
     }
 }

@@ -7,12 +7,8 @@ use std::{sync::OnceLock, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
-use meshstore::{
-    Error, Result,
-    layers::{
-        Write, WriteResult, consensus_log, lease,
-        mesh::{config, message, node_state, route, state, transaction},
-    },
+use meshstore::{Error, Result, proto::v1};
+use meshstore_api::{
     limits,
     model::{
         Outcome, ReadMode,
@@ -21,13 +17,15 @@ use meshstore::{
         proposal::Action,
         session::Attempt,
     },
-    proto::{convert, error_from_status, v1},
-    state::View,
-    storage::codec::{
-        Kind, {self},
-    },
+    proto::{convert, error_from_status},
 };
-use tonic::{Code, Request, Status};
+use meshstore_core::View;
+use meshstore_domain::{
+    Write, WriteResult, consensus_log,
+    mesh::{config, message, node_state, route, state, transaction},
+};
+use meshstore_store::codec::{self, Kind};
+use tonic::{Code, Status};
 
 use super::{
     input::Input,
@@ -189,7 +187,7 @@ fn transact(bytes: &[u8]) {
     let changes = transaction.changes.clone();
     let Ok((WriteResult { succeeded: true, .. }, view)) = decide(transaction::write(transaction)) else { return };
     for change in changes {
-        use meshstore::model::mesh::Change;
+        use meshstore_api::model::mesh::Change;
         let found = match change {
             Change::StoreMessage(stored) => message::get(&view, &stored.id).map(|found| found.value == stored),
             Change::PutState { key, value } => state::get(&view, &key).map(|found| found.value == value),
@@ -245,7 +243,8 @@ fn written(write: Result<Write>) -> Option<View> {
 /// Applies a layer's write to a copy of the small fixture, audits the state, and translates the outcome into a result.
 fn decide(write: Result<Write>) -> Result<(WriteResult, View)> {
     let mut replica = small().clone();
-    let Write { transaction, guards: _, meaning, .. } = lease::update_counters(&replica.view(), write?)?;
+    let Write { transaction, guards: _, meaning, .. } =
+        meshstore_domain::lease_keys::update_counters(&replica.view(), write?)?;
     let bytes = codec::encode_payload(&transaction).len();
     assert!(bytes <= limits::CLIENT_DECODE_BYTES * 2, "a transaction of {bytes} bytes");
     let outcome = replica.apply(Action::Transact(transaction));
@@ -395,7 +394,7 @@ fn stored_message(payload: &[u8]) {
     let mut put = message::store(Message { id: "x".into(), from: "f".into(), to: "t".into(), ..Message::default() })
         .expect("it is valid");
     for operation in &mut put.transaction.then {
-        if let meshstore::model::transaction::Operation::Put { put, .. } = operation {
+        if let meshstore_api::model::transaction::Operation::Put { put, .. } = operation {
             put.value = codec::seal(Kind::Message, 1, 0, payload);
         }
     }
@@ -420,11 +419,10 @@ fn plain_status(input: &mut Input<'_>) {
 }
 
 fn deadline(value: &[u8]) {
-    let mut request = Request::new(());
     let Ok(value) = tonic::metadata::MetadataValue::try_from(value) else { return };
-    request.metadata_mut().insert("grpc-timeout", value);
-    if let Ok(deadline) = meshstore::server::door::call::deadline(&request) {
-        let left = deadline.saturating_duration_since(tokio::time::Instant::now());
+    let mut metadata = tonic::metadata::MetadataMap::new();
+    metadata.insert("grpc-timeout", value);
+    if let Ok(left) = meshstore_server::protocol::timeout::time_allowed(&metadata.into_headers()) {
         assert!(left <= Duration::from_millis(limits::DEADLINE_MAX_MS), "{left:?}");
     }
 }

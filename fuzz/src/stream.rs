@@ -7,16 +7,16 @@ mod assembly;
 mod log;
 mod messages;
 
-use meshstore::{
-    Error,
+use meshstore::{Error, proto::v1};
+use meshstore_api::{
     model::{
         ReadStamp,
         consensus_log::StoredEntry,
         mesh::{Chunk, Message, Page, Retention, Stored, UploadHeader},
     },
-    node,
-    proto::{large as frames, v1},
+    proto::{ReadResponse, convert::large as frames},
 };
+use meshstore_node as node;
 
 use super::{
     input::Input,
@@ -109,7 +109,7 @@ fn read_frame(bytes: &[u8]) {
     }
     if let Ok((header, stored)) = first {
         assert_eq!(ReadStamp::from(header).revision, header.revision);
-        assert_eq!(v1::ReadLargeMessageResponse::from((header, stored)), frame);
+        assert_eq!(v1::ReadLargeMessageResponse::with_header(header, stored), frame);
     }
 }
 
@@ -174,7 +174,7 @@ fn listed(input: &mut Input<'_>) {
     let leader_id = input.number();
     let term = input.number();
     let last_log_index = input.number();
-    let wire = meshstore::server::services::cluster::members_message(node::MemberList {
+    let wire = meshstore_server::services::cluster::members_message(node::MemberList {
         members,
         removed,
         leader_id,
@@ -206,7 +206,7 @@ fn status(input: &mut Input<'_>) {
         feature_level: input.flag().then(|| input.byte().into()),
         ..node::Status::default()
     };
-    let wire = meshstore::server::services::cluster::status_message(known);
+    let wire = meshstore_server::services::cluster::status_message(known);
     assert_eq!(sent(&wire), wire);
     let told = u128::from_str_radix(&wire.cluster_id, 16).ok();
     assert_eq!(told, cluster);

@@ -10,14 +10,8 @@ mod request;
 
 use std::{collections::BTreeMap, rc::Rc};
 
-use meshstore::{
-    Error,
-    layers::{
-        Write, WriteResult,
-        topology::{
-            Draft, applied, confirm, history, read, {self as layer},
-        },
-    },
+use meshstore::{Error, proto::v1};
+use meshstore_api::{
     model::{
         Outcome,
         mesh::PageRequest,
@@ -26,10 +20,12 @@ use meshstore::{
             Applied, Cause, Change, Edit, HistoryEntry, Item, ItemKind, KeepExisting, MeshTopology, Pending, Selector,
         },
     },
-    proto::{
-        v1, {self},
-    },
-    state::View,
+    proto,
+};
+use meshstore_core::View;
+use meshstore_domain::{
+    Write, WriteResult,
+    topology::{self as layer, Draft, applied, confirm, history, read},
 };
 
 use self::{
@@ -320,12 +316,12 @@ impl Case {
         let waiting = self.waiting.as_ref().map(|waiting| (waiting.revision, waiting.pending.clone()));
         assert_eq!(pending, waiting);
         if let Some(pending) = pending {
-            assert_eq!(<(u64, Pending)>::from(sent(&v1::PendingChange::from(pending.clone()))), pending);
+            assert_eq!(<(u64, Pending)>::from(sent(&v1::PendingChange::new(pending.0, pending.1.clone()))), pending);
         }
     }
 
     /// Asserts that the topology matches an applied specification, and that applying it again changes nothing.
-    fn is_so(&self, view: &View, spec: &meshstore::model::topology::Spec) {
+    fn is_so(&self, view: &View, spec: &meshstore_api::model::topology::Spec) {
         let mesh = read::by_name(view, ItemKind::Mesh, &spec.mesh).expect("it was applied");
         let MeshTopology { nodes, routes, .. } = read::topology(view, mesh.value.id()).expect("it is there");
         let mut wanted: Vec<&str> = spec.nodes.iter().map(|node| node.name.as_str()).collect();
@@ -335,7 +331,7 @@ impl Case {
         self.changes_nothing(view, spec.clone());
     }
 
-    fn changes_nothing(&self, view: &View, spec: meshstore::model::topology::Spec) {
+    fn changes_nothing(&self, view: &View, spec: meshstore_api::model::topology::Spec) {
         let (again, key) =
             proto::topology::spec(sent(&proto::topology::spec_message(spec.clone(), None))).expect("valid");
         let mut expected = spec.clone();

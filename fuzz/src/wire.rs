@@ -2,10 +2,8 @@
 
 use std::fmt::Debug;
 
-use meshstore::{
-    Error,
-    proto::{error_from_status, status_from_error},
-};
+use meshstore::Error;
+use meshstore_api::proto::{error_from_status, status_from_error};
 use tonic::Status;
 
 /// Decodes a message and asserts that it survives a round trip. Returns `None` if the bytes do not decode.

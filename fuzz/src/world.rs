@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use meshstore::environment::{Clock, Environment, executor::Threads, net::RealNet};
+use meshstore_platform::{Clock, Environment, executor::Threads, net::RealNet};
 use meshstore_test_support::sim_disk::SimDisk;
 
 /// The fixed value that the clock returns in place of a random number.

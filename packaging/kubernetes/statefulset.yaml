@@ -51,7 +51,7 @@ spec:
               app.kubernetes.io/name: meshstore
       containers:
         - name: meshstore
-          image: meshstore:0.1.6
+          image: meshstore:0.2.0
           args: [serve]
           env:
             - name: MESHSTORE_NODE

@@ -5,7 +5,6 @@
 //! * `methods.rs`, for `src/server/protocol/methods.rs`: a table of all calls.
 //! * `needs.rs`, for `src/server/middleware/required_permissions.rs`: the permissions that each request needs.
 //! * `handlers.rs`, for `src/server/services/handlers.rs`: a trait for each service, and the registration of its handlers.
-//! * `released_handlers.rs`, for `src/server/compat.rs`: the exported form of those traits, with default methods.
 //! * `requests.rs`, for `src/client/transport/rpc.rs`: how a client makes each call.
 //! * `paths.rs`, for `src/client/transport/by_path.rs`: the same as a table, for calls with encoded messages.
 //! * `storage_calls.rs`, for `proto/storage_service.rs`: the calls of the storage contract, which embedded stores also serve.
@@ -19,7 +18,7 @@ use protox::prost_reflect::{
     DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor, ReflectMessage as _, ServiceDescriptor,
 };
 
-pub(crate) const PACKAGE: &str = "meshstore.v1";
+const PACKAGE: &str = "meshstore.v1";
 /// Services without generated handlers: `Calls` multiplexes the calls of the others, and `Peer` is for node-to-node traffic.
 /// They consist mostly of streams, and tonic's own code serves them.
 const SERVED_BY_TONIC: [&str; 2] = ["Calls", "Peer"];
@@ -91,11 +90,11 @@ impl Call {
         self.method.is_client_streaming() || self.method.is_server_streaming()
     }
 
-    /// The signature of the call's handler, using the message types in `module`.
-    fn handler_signature(&self, module: &str) -> String {
+    /// The signature of the call's handler.
+    fn handler_signature(&self) -> String {
         let function = self.function_name();
-        let mut request = format!("{module}::{}", self.method.input().name());
-        let mut response = format!("{module}::{}", self.method.output().name());
+        let mut request = format!("v1::{}", self.method.input().name());
+        let mut response = format!("v1::{}", self.method.output().name());
         if self.method.is_client_streaming() {
             request = format!("Streaming<{request}>");
         }
@@ -108,13 +107,8 @@ impl Call {
     }
 }
 
-/// The Rust expression that a default method returns: an `Unimplemented` status.
-pub(crate) fn unimplemented(function: &str) -> String {
-    format!("Err(tonic::Status::unimplemented(\"this service does not implement {function}\"))")
-}
-
 /// For example `put_state` for `PutState`.
-pub(crate) fn snake_case(name: &str) -> String {
+fn snake_case(name: &str) -> String {
     let mut function = String::new();
     for (at, letter) in name.char_indices() {
         if letter.is_uppercase() && at > 0 {
@@ -126,7 +120,7 @@ pub(crate) fn snake_case(name: &str) -> String {
 }
 
 /// For example `NodeState` for `node_state` or `NODE_STATE`.
-pub(crate) fn camel_case(name: &str) -> String {
+fn camel_case(name: &str) -> String {
     name.split('_').map(|word| word[..1].to_uppercase() + &word[1..].to_lowercase()).collect()
 }
 
@@ -135,11 +129,10 @@ fn has_field(message: &MessageDescriptor, field: &str) -> bool {
 }
 
 /// The names of the generated files, with their content.
-pub(crate) fn code(pool: &DescriptorPool) -> Result<[(&'static str, String); 7], Box<dyn Error>> {
+pub(crate) fn code(pool: &DescriptorPool) -> Result<[(&'static str, String); 6], Box<dyn Error>> {
     let mut methods = String::from("&[");
     let mut permissions = String::new();
     let mut handlers = String::new();
-    let mut released_handlers = String::new();
     let mut requests = String::new();
     let mut paths = String::from("&[");
     for service in pool.services().filter(|service| service.parent_file().package_name() == PACKAGE) {
@@ -153,7 +146,6 @@ pub(crate) fn code(pool: &DescriptorPool) -> Result<[(&'static str, String); 7],
                 write_client_call(call, &mut requests, &mut paths)?;
             }
             write_service_trait(&service, &calls, &mut handlers)?;
-            write_released_trait(&service, &calls, &mut released_handlers)?;
         }
     }
     methods.push(']');
@@ -162,7 +154,6 @@ pub(crate) fn code(pool: &DescriptorPool) -> Result<[(&'static str, String); 7],
         ("methods.rs", methods),
         ("needs.rs", permissions),
         ("handlers.rs", handlers),
-        ("released_handlers.rs", released_handlers),
         ("requests.rs", requests),
         ("paths.rs", paths),
         ("storage_calls.rs", storage_calls(pool)?),
@@ -281,24 +272,13 @@ fn write_service_trait(service: &ServiceDescriptor, calls: &[Call], code: &mut S
             (false, true) => "download",
             (true, true) => return Err(format!("{path} streams both ways, which only `Calls` does").into()),
         };
-        writeln!(code, "    /// `{path}`.\n    {};", call.handler_signature("latest"))?;
+        writeln!(code, "    /// `{path}`.\n    {};", call.handler_signature())?;
         writeln!(entries, "        self.{kind}({path:?}, service, S::{function});")?;
     }
     let register = snake_case(name);
     writeln!(code, "}}\nimpl Handlers {{\n    /// Registers the calls of `{name}`.")?;
     writeln!(code, "    pub(super) fn {register}<S: {name}>(&mut self, service: &Arc<S>) {{\n{entries}    }}\n}}")?;
     Ok(())
-}
-
-/// Generates the exported trait of a service. Each method has a default, so that adding an RPC does not break existing
-/// implementations.
-fn write_released_trait(service: &ServiceDescriptor, calls: &[Call], code: &mut String) -> Result<(), Box<dyn Error>> {
-    writeln!(code, "pub trait {}: Send + Sync + 'static {{", service.name())?;
-    for call in calls {
-        let result = unimplemented(&call.function_name());
-        writeln!(code, "    {} {{ std::future::ready({result}) }}", call.handler_signature("v1"))?;
-    }
-    Ok(writeln!(code, "}}")?)
 }
 
 /// Generates a macro that lists the calls of the `Storage` service. The client, the server and embedded stores derive

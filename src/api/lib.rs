@@ -1,6 +1,5 @@
 //! Shared by clients and nodes: the data model, errors, limits and the wire format. Uses neither files nor tasks.
 
-mod compat;
 pub mod error;
 pub mod limits;
 pub mod model;

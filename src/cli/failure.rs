@@ -6,7 +6,11 @@ use std::{
     process::ExitCode,
 };
 
-use meshstore_api::{Error, error::Fault, model::kind};
+use meshstore_api::{
+    Error,
+    error::{Cause, Fault},
+    model::kind,
+};
 use meshstore_platform::config;
 use serde_json::json;
 
@@ -110,9 +114,7 @@ impl Failure {
             Self::Api(error) if error.may_have_applied() && !matches!(error, Error::Unexpected(_)) => {
                 Some("the change may or may not have been made: read it back before you try again")
             }
-            Self::Api(Error::DeadlineExceeded { waiting_for, .. }) if waiting_for.ends_with("held by others") => {
-                Some("wait longer with --wait")
-            }
+            Self::Api(Error::DeadlineExceeded { cause: Cause::LockHeld, .. }) => Some("wait longer with --wait"),
             Self::Api(Error::Unavailable { .. } | Error::DeadlineExceeded { .. }) => {
                 Some("`meshstore status` shows which nodes respond; --endpoints names the nodes to contact")
             }

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use meshstore_api::{Error, Result, limits, model::ReadMode};
+use meshstore_api::{Error, Result, error::Cause, limits, model::ReadMode};
 use tokio::{
     task::JoinSet,
     time::{Instant, timeout_at},
@@ -194,10 +194,7 @@ impl Builder {
             let retry_at = Instant::now() + client.shared.jitter.backoff(failures);
             if retry_at >= deadline {
                 let reason = reason.trim_start_matches("unavailable: ");
-                return Err(Error::Unavailable {
-                    reason: format!("no endpoint can be reached: {reason}"),
-                    leader: None,
-                });
+                return Err(Error::unavailable(Cause::Unreachable, format!("no endpoint can be reached: {reason}")));
             }
             tokio::time::sleep_until(retry_at).await;
         }
@@ -292,6 +289,6 @@ pub(crate) async fn discover_members(client: &Client, endpoints: Vec<Arc<Endpoin
     match last_error {
         _ if any_responded => Ok(()),
         Some(error) if !error.is_retryable() => Err(error),
-        _ => Err(Error::Unavailable { reason: reasons.join("; "), leader: None }),
+        _ => Err(Error::unavailable(Cause::Unreachable, reasons.join("; "))),
     }
 }

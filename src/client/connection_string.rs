@@ -124,9 +124,6 @@ impl<'a> Parameters<'a> {
     }
 }
 
-#[doc(hidden)] // Released name.
-pub use self::parse_duration as time;
-
 /// Parses a duration like `10s`, `500ms`, `2m`, `1h`, `30d` or `2w`.
 pub fn parse_duration(text: &str) -> Option<Duration> {
     let unit_at = text.find(|char: char| !char.is_ascii_digit())?;

@@ -31,7 +31,6 @@ pub mod transaction;
 mod admin;
 mod builder;
 mod cleanups;
-mod compat;
 mod coordination;
 mod credentials;
 mod documents;
@@ -95,26 +94,7 @@ pub use meshstore_api::{
 };
 
 pub use self::admin::cluster::latest_status_of_all;
-#[doc(hidden)] // Released name.
-pub use self::{
-    AuditVerification as Verified, EffectiveRule as Held, PolicyExplanation as Explained, Renewals as Kept,
-    RetentionStatus as Retained, TransactionStart as Begun,
-};
 
-#[doc(hidden)] // Released name.
-pub use self::ArchiveLocation as KeptArchive;
-#[doc(hidden)] // Released name.
-pub use self::BatchError as Unfinished;
-#[doc(hidden)] // Released name.
-pub use self::BatchProgress as Batched;
-#[doc(hidden)] // Released name.
-pub use self::ClusterWide as OfAll;
-#[doc(hidden)] // Released name.
-pub use self::InteractiveTransaction as HeldTransaction;
-#[doc(hidden)] // Released name.
-pub use self::LeaseHandle as KeptLease;
-#[doc(hidden)] // Released name.
-pub use self::WatchBuilder as Watching;
 pub use self::{
     admin::{
         audit::Audit,
@@ -271,7 +251,7 @@ impl Client {
     /// Errors: `InvalidArgument` if there are no changes or too many, or two changes of the same record.
     pub async fn commit(&self, transaction: Transaction) -> Result<Transacted> {
         let v1::TransactResponse { revision, leader_id, succeeded } = self
-            .execute(meshstore_api::proto::latest::TransactRequest::from(v1::TransactRequest::from(transaction)))
+            .execute(meshstore_api::proto::v1::TransactRequest::from(v1::TransactRequest::from(transaction)))
             .await?;
         Ok(Transacted { revision, leader_id, succeeded })
     }

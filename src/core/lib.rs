@@ -22,7 +22,6 @@ pub mod base;
 pub mod batch;
 pub mod cache;
 pub mod change;
-mod compat;
 pub mod constants;
 mod derived;
 pub mod epoch;

@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use meshstore_api::{
-    error::{Error, Fault, Result},
+    error::{Cause, Error, Fault, Result},
     model::{Key, OperationResult, Outcome, Record, ScopeId, key::successor, keyspace, proposal::Call},
 };
 use meshstore_store::codec::{self, DecodeError};
@@ -165,6 +165,6 @@ impl Space {
              and confirm them (`attempt.answered_below`), or close idle sessions",
             stored_bytes >> 20
         );
-        Err(Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS })
+        Err(Error::ResourceExhausted { cause: Cause::Overloaded, reason, retry_after_ms: RETRY_AFTER_MS })
     }
 }

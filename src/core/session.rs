@@ -18,9 +18,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::constants::{OUTCOME_BYTES, SESSION_OUTCOMES};
 
-#[doc(hidden)] // Released name.
-pub use self::{CallStatus as Known, RememberedCall as Kept};
-
 /// One session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {

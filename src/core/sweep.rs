@@ -11,9 +11,6 @@ use meshstore_api::{
 
 use crate::{View, scope::Account};
 
-#[doc(hidden)] // Released name.
-pub use self::SweepContext as Sight;
-
 /// What a step can read.
 pub struct SweepContext<'a> {
     /// Opens a view of the newest revision. A view kept for later steps costs memory, and may be ended.

@@ -36,9 +36,6 @@ use crate::{
     view::Source,
 };
 
-#[doc(hidden)] // Released name.
-pub use self::{ReadLimits as Room, SharedReads as Noted, TransactionView as Shown};
-
 /// A committed view with pending writes on top.
 pub struct TransactionView {
     /// The committed view.

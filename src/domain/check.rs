@@ -3,7 +3,9 @@
 use std::ops::RangeInclusive;
 
 use meshstore_api::{
-    Error, Result, limits,
+    Error, Result,
+    error::Cause,
+    limits,
     model::{Record, mesh::Stored},
 };
 
@@ -63,7 +65,7 @@ pub(super) fn full(container: &str, bounds: [(u64, &str); 2], remedy: &str) -> E
     let bounds = bounds.iter().filter(|(max, _)| *max > 0).map(|(max, unit)| format!("{max} {unit}"));
     let bounds = bounds.collect::<Vec<_>>().join(" and ");
     let reason = format!("storage capacity exceeded: {container} holds at most {bounds}; {remedy}");
-    Error::ResourceExhausted { reason, retry_after_ms: FULL_RETRY_AFTER_MS }
+    Error::ResourceExhausted { cause: Cause::Quota, reason, retry_after_ms: FULL_RETRY_AFTER_MS }
 }
 
 /// Checks the lifetime of a grant; 0 means until it is revoked. Errors: `InvalidArgument`.

@@ -5,7 +5,7 @@
 
 use meshstore_api::{
     Error, Result, limits,
-    model::{Key, features, transaction::Operation},
+    model::{Key, transaction::Operation},
 };
 use meshstore_core::{
     View,
@@ -25,11 +25,6 @@ pub const RAISE_LIMITS: Operation = Operation::RaiseLimits {
     deleted_records: limits::LARGE_DELETION_RECORDS,
     replaced_bytes: limits::LARGE_DELETION_BYTES,
 };
-
-/// Whether all members of the cluster support that operation.
-pub fn is_supported(view: &View) -> Result<bool> {
-    view.has_reached(features::HISTORY)
-}
 
 /// Whether a write deletes a range beyond the usual limits. Errors: `Refused` if it is beyond the raised ones, too.
 pub fn is_needed(view: &View, write: &Write) -> Result<bool> {

@@ -17,7 +17,6 @@ pub mod ages;
 pub mod audit;
 pub mod backups;
 mod check;
-pub mod compat;
 pub mod consensus_log;
 pub mod documents;
 pub mod erasure;

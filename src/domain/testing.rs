@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, ops::Bound};
 use bytes::Bytes;
 use meshstore_api::{
     Error, Result,
-    error::Fault,
+    error::{Cause, Fault},
     model::{Entry, Key, Record, ScopeId, key, keyspace, transaction::Operation},
 };
 use meshstore_core::{
@@ -102,7 +102,7 @@ impl Source for Pairs {
     }
 
     fn fault(&self, fault: Fault) -> Error {
-        Error::Unavailable { reason: fault.to_string(), leader: None }
+        Error::unavailable(Cause::Other, fault.to_string())
     }
 }
 

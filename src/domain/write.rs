@@ -26,7 +26,7 @@ pub struct Write {
     pub attached: Attachments,
     /// The collections that the write changes, beginning with the one named in the request. Empty if the write cannot affect any
     /// other.
-    pub reached: Vec<AffectedCollection>,
+    pub affected: Vec<AffectedCollection>,
 }
 
 /// How many records a write attaches to each lease.
@@ -109,6 +109,12 @@ impl Write {
         self
     }
 
+    /// Whether the write depends on more than its guards check, whatever its layer has read: the guards do not cover everything
+    /// that the counters of leases are computed from.
+    pub fn needs_complete_state(&self) -> bool {
+        !self.attached.is_empty()
+    }
+
     /// The keys of the records that the write stores or deletes one by one.
     pub(crate) fn written_keys(&self) -> impl Iterator<Item = &Key> {
         self.transaction.then.iter().filter_map(|operation| match operation {
@@ -118,7 +124,6 @@ impl Write {
     }
 
     /// Joins another write to this one, as one transaction.
-    #[doc(hidden)]
     #[must_use]
     pub fn with(mut self, other: Self) -> Self {
         self.guards.extend(other.guards);

@@ -17,8 +17,6 @@
 #[cfg(feature = "sqlite")]
 pub mod sqlite;
 
-#[doc(hidden)]
-pub mod compat;
 mod encoded;
 pub mod local;
 mod loopback;

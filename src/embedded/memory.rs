@@ -290,11 +290,10 @@ mod tests {
 
     use meshstore_api::model::{
         ReadMode, keyspace,
-        proposal::Guards,
         transaction::{Operation, Put, Transaction},
     };
     use meshstore_node::Request;
-    use meshstore_platform::clock::testing::Hand;
+    use meshstore_platform::clock::testing::ManualClock;
     use meshstore_server::execution::Core;
     use tokio::time::Instant;
 
@@ -302,8 +301,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_read_first_expires_records_that_are_due() {
-        let manual_clock = Arc::new(Hand::default());
-        let clock: Arc<Hand> = Arc::clone(&manual_clock);
+        let manual_clock = Arc::new(ManualClock::default());
+        let clock: Arc<ManualClock> = Arc::clone(&manual_clock);
         let store = Memory::open(&Environment { clock, ..Environment::real() }).unwrap();
         let core = store.core();
         let deadline = Instant::now() + Duration::from_secs(60);
@@ -311,8 +310,7 @@ mod tests {
         let put = Put { ttl_ms: Some(1_000), ..Put::value("v") };
         let then = vec![Operation::Put { key: key.clone(), put }];
         let transaction = Transaction { then, ..Transaction::default() };
-        let request =
-            Request { principal: "test".into(), attempt: None, guards: Guards::default(), transaction, permit: None };
+        let request = Request::new("test".into(), Vec::new(), transaction);
         core.propose(request, deadline).await.unwrap();
         let read = async || core.read(ReadMode::Linearizable, None, deadline).await.unwrap().0.record(&key).unwrap();
         manual_clock.set_ms(999);

@@ -26,7 +26,7 @@ impl<B: Backend> Calls for Store<B> {
             attempt: None,
             deadline: deadline(),
             fence: None,
-            slip: None,
+            audit_entry: None,
             permit: None,
         };
         Ok(operations::execute(self.core(), caller, &stamp, &command).await?.1)

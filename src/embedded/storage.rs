@@ -12,7 +12,9 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use meshstore_api::{
-    Error, Result, limits,
+    Error, Result,
+    error::Cause,
+    limits,
     model::Principal,
     proto::{storage_service::StorageRequest, v1},
 };
@@ -128,6 +130,7 @@ impl<B: Backend> Store<B> {
             Ok(Ok(response)) => Ok(response?.revision),
             Ok(Err(error)) => Err(Error::Unexpected(format!("a commit panicked: {error}"))),
             Err(_) => Err(Error::DeadlineExceeded {
+                cause: Cause::Other,
                 deadline_ms: limits::DEADLINE_DEFAULT_MS,
                 waiting_for: "the commit to reach the disk; commit again to learn its outcome".into(),
                 may_have_applied: true,

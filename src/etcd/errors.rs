@@ -2,7 +2,7 @@
 //!
 //! Inside a node such an error is an [`Error::Refused`] with its text, which survives forwarding. [`status`] builds the response.
 
-use meshstore_api::{Error, model::kind};
+use meshstore_api::{Error, error::Cause, model::kind};
 use meshstore_domain::policy::users::LOGIN_REQUIRED;
 use tonic::{Code, Status};
 
@@ -97,10 +97,10 @@ pub fn status(error: &Error) -> Status {
         Error::AlreadyExists { kind: kind::LEASE, .. } => LEASE_EXISTS,
         Error::NotFound { kind: kind::MEMBER, .. } => MEMBER_NOT_FOUND,
         Error::ViewTooOld { .. } | Error::NoLongerCovered { .. } => COMPACTED,
-        Error::ResourceExhausted { reason, .. } if error.is_full() || is_disk_alarm(reason) => NO_SPACE,
+        Error::ResourceExhausted { cause, .. } if error.is_full() || *cause == Cause::DiskFull => NO_SPACE,
         Error::ResourceExhausted { .. } | Error::Conflict(_) => TOO_MANY_REQUESTS,
         // Clients end their watches and locks on "no leader", but on "server stopped" they try another member.
-        Error::Unavailable { reason, .. } if reason.contains("stopping") => STOPPED,
+        Error::Unavailable { cause: Cause::Stopping, .. } => STOPPED,
         Error::Unavailable { .. } | Error::TooStale { .. } => NO_LEADER,
         // The only response by which etcd says that a write may have been applied.
         Error::Unknown(_) | Error::DeadlineExceeded { .. } => TIMED_OUT,
@@ -110,9 +110,4 @@ pub fn status(error: &Error) -> Status {
         other => return Status::new(Status::from(other.clone()).code(), other.to_string()),
     };
     known.into()
-}
-
-/// Whether a write was refused because the leader or the other voters are low on disk space.
-fn is_disk_alarm(reason: &str) -> bool {
-    reason.contains("is short of disk space") || reason.contains("room on their disks")
 }

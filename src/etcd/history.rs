@@ -8,7 +8,7 @@ use meshstore_api::{
     Result,
     error::Fault,
     model::{
-        Key, Record, ScopeId, features,
+        Key, Record, ScopeId,
         history::HistoryLimits,
         keyspace::{self, NO_SCOPE},
         transaction::{Compare, Operation, Put},
@@ -87,10 +87,9 @@ pub(crate) fn effect_of<'c>(view: &View, commit: &'c Commit, values: &mut Option
     Ok(CommitEffect::Changed(changed))
 }
 
-/// Extends `write` to start the history of the keys, unless the history already exists or a member does not support
-/// histories.
+/// Extends `write` to start the history of the keys, unless the history already exists.
 pub(crate) fn ensure_started(write: &mut Write, view: &View, namespace: &Raw) -> Result<()> {
-    if DiskHistory::of(view, namespace.scope())?.is_some() || !view.has_reached(features::HISTORY)? {
+    if DiskHistory::of(view, namespace.scope())?.is_some() {
         return Ok(());
     }
     begin_in(write, view, namespace, HistoryLimits::default(), initial_start(view, namespace)?)

@@ -12,7 +12,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use meshstore_api::{
-    Error, Result, limits,
+    Error, Result,
+    error::Cause,
+    limits,
     model::{ScopeId, key::successor, policy::Rule},
 };
 use meshstore_core::{Change, ChangedRecords, Commit, Interest, View};
@@ -312,7 +314,7 @@ impl Watches {
         match dispatched {
             Err(Error::NoLongerCovered { .. }) if was_unfinished => {
                 let reason = format!("revision {revision} was compacted while its events were being sent");
-                Err(Error::Unavailable { reason, leader: None })
+                Err(Error::unavailable(Cause::Other, reason))
             }
             Err(Error::NoLongerCovered { oldest, .. }) => {
                 self.end_before(revision, oldest.max(revision) + 1);

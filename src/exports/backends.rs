@@ -4,28 +4,11 @@
 //!   through gRPC.
 //! * [`Memory`]: a store in memory, for tests, caches, and programs that provide their own data.
 //! * [`Loopback`]: a complete server inside the process, for tests of code that takes a client.
-//! * `sqlite::Sqlite` (feature `sqlite`): a single SQLite file.
+//! * `meshstore::Sqlite` (feature `sqlite`): a single SQLite file.
 //!
 //! They behave like a cluster because they run the same code: only where the key-value pairs are stored differs. Open
 //! transactions are kept in memory, and end when the store is closed.
 
+pub use meshstore_api::error::Fault;
 pub use meshstore_embedded::{Embedded, Loopback, Memory};
-
-#[cfg(feature = "sqlite")]
-pub use crate::sqlite;
-
-#[doc(hidden)]
-pub mod local {
-    pub use meshstore_embedded::local::{Handle, Keeper, Local, Pairs, Reader, start};
-}
-
-/// The store type that the backends share.
-pub mod storage {
-    pub use meshstore_embedded::storage::{Backend, Stamps, Store};
-}
-
-#[doc(hidden)]
-pub mod calls {
-    pub use meshstore_embedded::compat::Backend;
-    pub use meshstore_embedded::storage::Stamps;
-}
+pub use meshstore_platform::config::Config;

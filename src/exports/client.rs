@@ -73,15 +73,6 @@ pub use meshstore_client::{
     Target, TextIndex, Times, Tls, Topology, Transacted, Transaction, TransactionStart, TypedDocuments, Value, Version,
     Watch, WatchBuilder, Watched, Written,
 };
-#[doc(hidden)]
-pub use meshstore_client::{
-    Batched, Begun, Explained, Held, HeldTransaction, Kept, KeptArchive, KeptLease, OfAll, Retained, Unfinished,
-    Verified, Watching,
-};
-
-#[doc(hidden)]
-pub use crate::client::connection_string as connection;
-pub use crate::{contract as storage, registry as repositories, testing};
 
 pub mod batches {
     //! Bulk inserts, updates and deletions, in batches: one transaction for each, since a single transaction is limited in size.
@@ -93,8 +84,6 @@ pub mod batches {
     //! there.
 
     pub use meshstore_client::batches::{BatchError, BatchProgress, InBatches, parts};
-    #[doc(hidden)]
-    pub use meshstore_client::batches::{Batched, Unfinished};
 }
 
 pub mod connection_string {
@@ -105,15 +94,11 @@ pub mod connection_string {
     //! `session_ttl`, `connections`, and `exactly_once`, `streaming`, `strict_namespaces` (`true`, `false`). Times are written like
     //! `500ms`, `5s`, `2m`, `1h`. Parameters that are unknown, given twice or contradict each other are refused.
 
-    #[doc(hidden)]
-    pub use meshstore_client::connection_string::time;
     pub use meshstore_client::connection_string::{PORT, SCHEME, parse_duration};
 }
 
 /// Consensus logs: the Raft log of the cluster, and the logs of groups.
 pub mod consensus_log {
-    #[doc(hidden)]
-    pub use meshstore_client::consensus_log::Placed;
     pub use meshstore_client::consensus_log::{
         Entry, GroupLog, IndexRange, Indexes, ProposalPosition, RaftEntry, RaftLog, RaftOperation, RaftPart,
         RaftPayload, RaftProposal,
@@ -179,8 +164,6 @@ pub mod run {
 
 /// The definition of meshes: nodes, routes and regions, with their history.
 pub mod topology {
-    #[doc(hidden)]
-    pub use meshstore_client::topology::Kept;
     pub use meshstore_client::topology::{
         Applied, Cause, Change, Changed, Convergence, Edit, HistoryEntry, Item, ItemKind, JoinPolicy, KeepExisting,
         Mesh, MeshChange, MeshTopology, Node, NodeChange, NodeSpec, Note, Pending, Region, RegionChange, Route,
@@ -202,8 +185,6 @@ pub mod transaction {
     //!
     //! If the preconditions and changes are known in advance, [`Client::commit`](crate::Client::commit) applies them in one call.
 
-    #[doc(hidden)]
-    pub use meshstore_client::transaction::Unmet;
     pub use meshstore_client::transaction::{
         FailedWrites, InteractiveTransaction, OpenTransaction, PendingWrite, UnmetPrecondition,
     };

@@ -29,8 +29,6 @@
 //! # }
 //! ```
 
-#[doc(hidden)]
-pub use meshstore_client::storage::Begun;
 pub use meshstore_client::storage::{
     Access, BeginTransactionOptions, ClearOptions, Condition, CountOptions, CreateNamespaceOptions, DeleteManyOptions,
     DeleteNamespaceOptions, DeleteOptions, DeleteResult, Deletion, Entry, Expiring, Explanation, Filter, Found,
@@ -64,16 +62,4 @@ pub mod transfer {
         Difference, Exported, Failure, IfExists, Imported, Keys, OnProgress, Progress, compare_namespaces,
         compare_parts, copy_namespace, export, import,
     };
-    #[doc(hidden)]
-    pub use meshstore_client::storage::transfer::{compare, copy};
-}
-
-pub mod transport {
-    //! The one implementation of [`Storage`](super::Storage): each call becomes a request of the gRPC service `Storage`, which a [`Transport`]
-    //! delivers to the server's handlers.
-    //!
-    //! [`Remote`](super::Remote) sends the request to a cluster. A store in the process passes it to the same handlers as a value,
-    //! without encoding it. So a backend has no code for individual calls, and cannot give one a meaning of its own.
-
-    pub use meshstore_client::storage::transport::{Transport, query_full_page};
 }

@@ -9,7 +9,7 @@ use std::{io, path::PathBuf, sync::Arc};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream::BoxStream};
 use meshstore_api::{
-    error::{Error, Fault, Result},
+    error::{Cause, Error, Fault, Result},
     model::{Position, ReadMode},
 };
 use meshstore_core::{Meta, integrity::Accounts};
@@ -27,9 +27,6 @@ use meshstore_store::{
 use tokio::time::Instant;
 
 use crate::{Node, monitor::status, peers};
-
-#[doc(hidden)] // Released name.
-pub use self::BackupFile as Kept;
 
 /// A summary of a backup's contents.
 #[derive(Clone, Debug)]
@@ -119,9 +116,8 @@ impl Node {
         let shared = Arc::clone(&self.shared);
         let index = shared.machine.progress().borrow().position.index;
         Ok(async move {
-            let unavailable = |reason: String| Error::Unavailable {
-                reason: format!("node {} cannot be backed up: it {reason}", shared.node_id),
-                leader: None,
+            let unavailable = |reason: String| {
+                Error::unavailable(Cause::Other, format!("node {} cannot be backed up: it {reason}", shared.node_id))
             };
             peers::flush_up_to(&shared.machine, index).await.map_err(unavailable)?;
             let files = shared.machine.store().snapshot().ok_or_else(|| unavailable("holds nothing yet".into()))?;

@@ -8,7 +8,6 @@
 //! and does not transfer leadership.
 
 pub mod backup;
-mod compat;
 mod files;
 pub mod identity;
 mod jobs;
@@ -41,7 +40,7 @@ use meshstore_api::{
     error::{Error, Result},
     limits,
     model::{
-        Outcome, features,
+        Outcome,
         proposal::{Action, Call, Guards, Proposal},
         session::Attempt,
         transaction::Transaction,
@@ -72,7 +71,7 @@ pub use watch::{
 };
 pub use write::{
     ids::IdGenerator,
-    proposer::check_encoded,
+    proposer::{Receipt, check_encoded},
     request::{Permit, Request},
 };
 
@@ -81,14 +80,9 @@ use self::{
     read::read_index::ReadIndex,
     write::{
         log_clock::{Hold, LogClock},
-        proposer::{Proposer, Receipt},
+        proposer::Proposer,
         urgency,
     },
-};
-
-#[doc(hidden)] // Released name.
-pub use self::{
-    ChangeContext as Asked, MemberList as Listed, NextChanges as Look, is_from_earlier_epoch as is_of_another,
 };
 
 /// The principal of a node's own proposals.
@@ -156,31 +150,16 @@ impl Shared {
 
     /// Errors: `Unavailable` if the node is stopping.
     fn check_running(&self) -> Result<()> {
-        if self.stopping.load(Ordering::Acquire) { Err(stopping()) } else { Ok(()) }
+        if self.stopping.load(Ordering::Acquire) { Err(Error::stopping()) } else { Ok(()) }
     }
 
     async fn propose(&self, proposal: Proposal, deadline: Instant) -> Result<Outcome> {
-        self.propose_for_receipt(&proposal, None, None, None, deadline).await.map(|receipt| receipt.outcome)
+        self.check_disk_space(&proposal)?;
+        self.submit(&proposal, None, None, None, deadline).await.map(|receipt| receipt.outcome)
     }
 
-    async fn propose_for_receipt(
-        &self,
-        proposal: &Proposal,
-        result: Option<&CallResult>,
-        term: Option<u64>,
-        hold: Option<&Arc<Hold>>,
-        deadline: Instant,
-    ) -> Result<Receipt> {
-        self.check_disk_space(proposal)?;
-        self.propose_unchecked(proposal, result, term, hold, deadline).await
-    }
-
-    /// Proposes even if the disks are short of space.
-    async fn propose_without_space_check(&self, proposal: Proposal, deadline: Instant) -> Result<Outcome> {
-        self.propose_unchecked(&proposal, None, None, None, deadline).await.map(|receipt| receipt.outcome)
-    }
-
-    async fn propose_unchecked(
+    /// Hands a proposal to the proposer, even if the disks are short of space.
+    async fn submit(
         &self,
         proposal: &Proposal,
         result: Option<&CallResult>,
@@ -191,7 +170,7 @@ impl Shared {
         self.check_state()?;
         let proposer = self.proposer.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
         let span = monitor::spans::start("propose");
-        let proposed = proposer.ok_or_else(stopping)?.propose(proposal, result, term, hold, deadline).await;
+        let proposed = proposer.ok_or_else(Error::stopping)?.propose(proposal, result, term, hold, deadline).await;
         if let Some(span) = span {
             self.trace_proposal(&span, &proposed);
         }
@@ -241,7 +220,7 @@ impl Node {
             if !members.is_empty() {
                 return Ok(members.into_keys().collect());
             }
-            consensus.changed(&mut watch).await.map_err(|_| stopping())?;
+            consensus.changed(&mut watch).await.map_err(|_| Error::stopping())?;
         }
     }
 
@@ -297,28 +276,19 @@ impl Node {
     /// Proposes a transaction; only a leader can. Returns once a quorum has it on disk and it is applied here.
     ///
     /// Errors: `Unavailable` (certainly not applied; with the leader, if one is known), `ResourceExhausted`
-    /// (too much is queued, or disk space is low), `Unknown`, `DeadlineExceeded`, `InvalidArgument` if it
+    /// (too much is queued or kept for retries, or disk space is low), `Unknown`, `DeadlineExceeded`, `InvalidArgument` if it
     /// is too large.
     pub async fn propose(&self, request: Request, deadline: Instant) -> Result<Outcome> {
-        self.propose_in(None, request, deadline).await
+        self.propose_for_receipt(request, deadline).await.map(|receipt| receipt.outcome)
     }
 
-    /// As [`Node::propose`]. If a term is given and this node leads in another, the transaction is refused with `Unavailable`.
-    pub async fn propose_in(&self, term: Option<u64>, request: Request, deadline: Instant) -> Result<Outcome> {
-        self.propose_for_receipt(request, None, term, deadline).await.map(|receipt| receipt.outcome)
-    }
-
-    async fn propose_for_receipt(
-        &self,
-        request: Request,
-        result: Option<&CallResult>,
-        term: Option<u64>,
-        deadline: Instant,
-    ) -> Result<Receipt> {
+    /// As [`Node::propose`], and says where in the log the proposal is.
+    pub async fn propose_for_receipt(&self, request: Request, deadline: Instant) -> Result<Receipt> {
         let shared = &self.shared;
-        let Request { principal, attempt, guards, transaction, permit } = request;
+        let Request { principal, attempt, guards, transaction, permit, term, result } = request;
+        let result = self.keepable_result(attempt, result)?;
         check_size(&transaction)?;
-        let call = attempt.map(|attempt| self.session_call(attempt));
+        let call = attempt.map(Call::from);
         let action = Action::Transact(transaction);
         let mut proposal = Proposal { principal, call, guards, action };
         let hold = self.hold_for_renewal(&proposal)?;
@@ -326,7 +296,8 @@ impl Node {
             let checked_revision =
                 permit.as_ref().map_or_else(|| Ok(shared.security_revision()), |permit| permit.check())?;
             proposal.guards.security_revision = checked_revision;
-            let receipt = shared.propose_for_receipt(&proposal, result, term, hold.as_ref(), deadline).await?;
+            shared.check_disk_space(&proposal)?;
+            let receipt = shared.submit(&proposal, result.as_ref(), term, hold.as_ref(), deadline).await?;
             // Nothing was applied, perhaps because the permissions have changed. Then they are checked again.
             if receipt.outcome != Outcome::Raced || shared.security_revision() == checked_revision {
                 return Ok(receipt);
@@ -347,12 +318,6 @@ impl Node {
         Ok(Hold::before(&self.shared.log_clock, &self.shared.environment.clock, &expiries_ms).map(Arc::new))
     }
 
-    /// The session call of a proposal. It includes the checksum of the request only if every member supports it.
-    fn session_call(&self, attempt: Attempt) -> Call {
-        let request = attempt.request.filter(|_| self.has_reached(features::REQUESTS));
-        Call { request, ..attempt.into() }
-    }
-
     /// The revision of the last change of the permissions that is applied here.
     pub fn security_revision(&self) -> u64 {
         self.shared.security_revision()
@@ -368,7 +333,7 @@ impl Node {
         deadline: Instant,
     ) -> Result<Outcome> {
         let guards = self.shared.with_security_guard(Guards::default());
-        let call = Some(self.session_call(attempt));
+        let call = Some(attempt.into());
         let proposal = Proposal { principal, call, guards, action: Action::Refuse { reason } };
         self.shared.propose(proposal, deadline).await
     }
@@ -377,7 +342,7 @@ impl Node {
     pub async fn changed_since(&self, revision: u64) -> Result<u64> {
         let mut progress = self.shared.machine.progress();
         let newer = progress.wait_for(|progress| progress.revision > revision).await;
-        newer.map(|progress| progress.revision).map_err(|_| stopping())
+        newer.map(|progress| progress.revision).map_err(|_| Error::stopping())
     }
 
     /// A watch on the last change of locks or their queues that is applied here.
@@ -430,10 +395,6 @@ impl Node {
         let done = executor::run_blocking(self.executor(), name, move || Ok(work())).await;
         done.map_err(|fault| Error::Unexpected(fault.to_string()))
     }
-}
-
-fn stopping() -> Error {
-    Error::Unavailable { reason: "the node is stopping".into(), leader: None }
 }
 
 /// Checks that a transaction is within the limits of what a layer may propose. Errors: `InvalidArgument`.

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use meshstore_api::{
-    error::{Error, Fault, Result as ApiResult},
+    error::{Cause, Error, Fault, Result as ApiResult},
     limits,
     model::{Position, transaction::Transaction},
 };
@@ -167,7 +167,7 @@ impl ReadIndexSource for LeaderReads {
         Box::pin(async move {
             match self.consensus.leadership() {
                 meshstore_raft::consensus::Leadership::Me { .. } => self.read_index.get().await,
-                _ => Err(Error::Unavailable { reason: "this node is not the leader".into(), leader: None }),
+                _ => Err(Error::unavailable(Cause::NotLeader, "this node is not the leader")),
             }
         })
     }
@@ -206,22 +206,22 @@ struct NoCluster;
 
 impl ReadIndexSource for NoCluster {
     fn read_index(&self) -> BoxFuture<'_, ApiResult<u64, Error>> {
-        let reason = "this node belongs to no cluster yet".into();
-        Box::pin(async move { Err(Error::Unavailable { reason, leader: None }) })
+        let reason = "this node belongs to no cluster yet";
+        Box::pin(async move { Err(Error::unavailable(Cause::Starting, reason)) })
     }
 }
 
 impl Admission for NoCluster {
     fn join(&self, _: Newcomer) -> BoxFuture<'_, ApiResult<Joined>> {
-        let reason = "this node belongs to no cluster yet".into();
-        Box::pin(async move { Err(Error::Unavailable { reason, leader: None }) })
+        let reason = "this node belongs to no cluster yet";
+        Box::pin(async move { Err(Error::unavailable(Cause::Starting, reason)) })
     }
 }
 
 impl ProposalSink for NoCluster {
     fn write(&self, _: Transaction) -> BoxFuture<'_, ApiResult<()>> {
-        let reason = "this node belongs to no cluster yet".into();
-        Box::pin(async move { Err(Error::Unavailable { reason, leader: None }) })
+        let reason = "this node belongs to no cluster yet";
+        Box::pin(async move { Err(Error::unavailable(Cause::Starting, reason)) })
     }
 }
 

@@ -43,9 +43,6 @@ pub mod testing {
 
     use super::{Clock, Duration};
 
-    #[doc(hidden)] // Released name.
-    pub use self::ManualClock as Hand;
-
     /// A monotonic clock that a test sets, in milliseconds.
     #[derive(Default)]
     pub struct ManualClock(AtomicU64);

@@ -9,7 +9,6 @@
 //! Exceptions: sled opens its own files, and configuration, certificates, keys and CLI input are read as plain files.
 //! Secrets and nonces come straight from the kernel.
 
-pub mod compat;
 pub mod config;
 pub mod encryption;
 pub mod metrics;
@@ -25,14 +24,6 @@ pub mod timeline;
 
 use std::sync::Arc;
 
-#[doc(hidden)] // Released name.
-pub use self::disk::read_only as read_only_disk;
-#[doc(hidden)] // Released name.
-pub use self::disk::reserve;
-#[doc(hidden)] // Released name.
-pub use self::net::listen_at;
-#[doc(hidden)] // Released name.
-pub use self::net::unread;
 pub use clock::Clock;
 pub use disk::Disk;
 pub use executor::{Executor, Signal, Step, Worker};

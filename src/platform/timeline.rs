@@ -12,9 +12,6 @@ use std::{
 
 use meshstore_api::telemetry;
 
-#[doc(hidden)] // Released name.
-pub use self::StageStart as Begun;
-
 /// How many records are kept. A call looks up its entry immediately, and only a few entries are in flight.
 const MAX_RECORDS: usize = 256;
 

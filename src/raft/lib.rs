@@ -9,7 +9,6 @@
 //! * Votes and entries go through one writer, in order. Nothing is reported as durable before it is synced, and the
 //!   first write or sync that fails stops the log permanently.
 
-mod compat;
 pub mod consensus;
 pub mod log;
 mod messages;
@@ -19,26 +18,3 @@ pub mod peer;
 pub mod state_machine;
 pub mod types;
 pub mod wire;
-
-#[doc(hidden)] // Released name.
-pub use self::consensus::members;
-#[doc(hidden)] // Released name.
-pub use self::consensus::quorum_wait;
-#[doc(hidden)] // Released name.
-pub use self::consensus::runtime;
-#[doc(hidden)] // Released name.
-pub use self::consensus::vote_hold;
-#[doc(hidden)] // Released name.
-pub use self::log::adapter as log_store;
-#[doc(hidden)] // Released name.
-pub use self::log::offline;
-#[doc(hidden)] // Released name.
-pub use self::monitor::divergence;
-#[doc(hidden)] // Released name.
-pub use self::monitor::followers;
-#[doc(hidden)] // Released name.
-pub use self::monitor::freshness;
-#[doc(hidden)] // Released name.
-pub use self::monitor::space;
-#[doc(hidden)] // Released name.
-pub use self::state_machine::snapshot;

@@ -26,9 +26,6 @@ use crate::{
 
 pub use crate::messages::{Appended, VoteRequest};
 
-#[doc(hidden)] // Released name.
-pub use self::{VoteRequest as Ballot, VoteResponse as Balloted};
-
 /// openraft's request to append.
 pub type Append = AppendEntriesRequest<TypeConfig>;
 /// openraft's response to a vote or a pre-vote.

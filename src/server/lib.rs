@@ -10,16 +10,10 @@
 #![recursion_limit = "256"]
 
 pub mod backup;
-#[doc(hidden)]
-pub mod compat;
 pub mod edges;
 pub mod execution;
 pub mod middleware;
-#[doc(hidden)]
-pub mod operations;
 pub mod protocol;
-#[doc(hidden)]
-pub mod rpc;
 pub mod services;
 mod supervisor;
 
@@ -31,11 +25,7 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use meshstore_api::{
-    error::Fault,
-    model::{audit::Rules, features},
-    proto::status::status_from_error,
-};
+use meshstore_api::{error::Fault, model::audit::Rules};
 use meshstore_core::View;
 use meshstore_domain::{
     audit, documents, kv, mesh,
@@ -298,10 +288,6 @@ async fn serve_until(
     background.spawn(size_samples::run(running.node.clone()));
     background.spawn(transactions.run(running.node.clone()));
     background.spawn(trail.clone().run(running.node.clone()));
-    // Identities are recorded even if no audited change ever starts the trail.
-    if config.cluster.audit.on && config.tls.as_ref().is_some_and(|tls| !tls.spiffe.is_empty() || !tls.jwt.is_empty()) {
-        background.spawn(running.node.clone().reach_when_supported(features::AUDIT));
-    }
     let (drain, drained) = watch::channel(false);
     let (clients, api) =
         serve_clients(&networks, &config, &running.node, &calls, state, hooks.drops_answer, drained).await?;
@@ -330,12 +316,7 @@ fn forwarded_calls(
     load_limits: Arc<LoadLimits>,
 ) -> impl Fn(&Node) -> Routes {
     move |node| {
-        grpc::limited_forwarded_routes(
-            &Arc::new(node.clone()),
-            state.clone(),
-            Some(networks.authority(node)),
-            &load_limits,
-        )
+        grpc::forwarded_routes(&Arc::new(node.clone()), state.clone(), Some(networks.authority(node)), &load_limits)
     }
 }
 
@@ -356,6 +337,9 @@ pub fn start_leader_jobs(node: &Node, audited: Rules) {
         node.spawn_sweep("unblocking of messages", mesh::mailbox::Unblock::default());
     }
     node.spawn_sweep("reclaim of publications", mesh::mailbox::topics::ReclaimPublications::default());
+    let backfill =
+        |view: &View| Ok(mesh::mailbox::backfill::step(view)?.map(|write| (write.guards, write.transaction)));
+    node.spawn_leader_job("queueing of stored messages", Arc::new(backfill));
     let move_mail = |view: &View| Ok(mesh::mailbox::moves::step(view)?.map(|write| (write.guards, write.transaction)));
     node.spawn_leader_job("mail of renamed and removed nodes", Arc::new(move_mail));
     node.spawn_sweep("upkeep of meshes", Upkeep::of_meshes());
@@ -446,11 +430,7 @@ async fn serve_clients(
     let logins = Logins::new(node.clone(), config.etcd.token_ttl_ms);
     let audit = IdentityAudit::new(node.clone(), state.trail.clone());
     let authenticate = Authenticate::new(networks.security.clone()).with_logins(logins).with_audit(audit);
-    let forwarder = Forwarder {
-        leadership: Arc::new(NodeLeadership(node.clone())),
-        peers: Arc::clone(node.network()),
-        status: status_from_error,
-    };
+    let forwarder = Forwarder { leadership: Arc::new(NodeLeadership(node.clone())), peers: Arc::clone(node.network()) };
     let mut middleware = Middleware {
         metrics: Some(Recorder { calls: Arc::clone(calls), clock: Arc::clone(&networks.clients.clock) }),
         authenticate: Some(authenticate.clone()),
@@ -518,6 +498,3 @@ impl forward::Leadership for NodeLeadership {
         }
     }
 }
-
-#[doc(hidden)] // Released name.
-pub use self::start_leader_jobs as keep_house;

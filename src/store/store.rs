@@ -7,10 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use meshstore_api::{
-    error::Fault,
-    model::{Position, key::PREFIX_BYTES},
-};
+use meshstore_api::{error::Fault, model::Position};
 use meshstore_platform::{Environment, Signal, Worker};
 use tokio::sync::watch;
 
@@ -366,10 +363,6 @@ impl Store {
         let is_too_large = !tables.frozen.is_empty() && unflushed_bytes >= flush_bytes.saturating_add(flush_bytes / 2);
         is_too_large || tables.frozen.len() >= MAX_FROZEN_TABLES || self.0.throttle.is_exhausted()
     }
-
-    /// Does nothing. The store learns from the checkpoints which scopes are dropped, and compaction removes their pairs.
-    #[deprecated = "the store needs no notice of a dropped scope; remove the call"]
-    pub fn forget_scope(&self, _prefix: [u8; PREFIX_BYTES], _dropped_at: u64) {}
 
     /// Makes a received snapshot the newest data on disk. Syncs files: do not call this from an async task. Reads continue as
     /// before. Nothing may be written between this call and [`Store::install`].

@@ -11,9 +11,9 @@ use std::{
 use meshstore::{
     Client, Error,
     client::Retention,
-    model::features,
     proto::v1::{PutStateRequest, mesh_client::MeshClient},
 };
+use meshstore_api::model::features;
 use meshstore_etcd::wire::{PutRequest, PutResponse, path};
 use meshstore_test_support::processes::{Cluster, EAGER, Settings, binary, run, until};
 use tonic::{Request, Status, client::Grpc, transport::Channel};

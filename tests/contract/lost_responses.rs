@@ -7,11 +7,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use meshstore::{
-    Client, Error,
-    model::isolation::Isolation,
-    proto::{json as mapping, v1},
-};
+use meshstore::{Client, Error, proto::v1};
+use meshstore_api::{model::isolation::Isolation, proto::json as mapping};
 use meshstore_server::protocol::methods;
 use meshstore_test_support::{nodes::Nodes, simulated};
 use prost::Message as _;
@@ -236,7 +233,7 @@ async fn upload(client: &Client, frames: &Value) -> Result<Value, Error> {
         frames.as_array().unwrap().iter().map(|frame| v1::StoreLargeMessageRequest::decode(encode(frame)).unwrap());
     let frames = futures_util::stream::iter(frames.collect::<Vec<_>>());
     let response = v1::mesh_client::MeshClient::new(leader(client).await).store_large_message(frames).await;
-    let response = response.map_err(|status| meshstore::proto::error_from_status(&status))?;
+    let response = response.map_err(|status| meshstore_api::proto::error_from_status(&status))?;
     Ok(json!({"revision": response.into_inner().revision}))
 }
 

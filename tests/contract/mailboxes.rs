@@ -6,8 +6,8 @@ use futures_util::future::try_join_all;
 use meshstore::{
     Client, Error,
     client::{Change, Delivery, Message, MessageFilter, Target, Transaction, mailbox::OutgoingMessage},
-    model::features,
 };
+use meshstore_api::model::features;
 use meshstore_test_support::{nodes::Nodes, simulated};
 
 use super::harness::with_nodes;

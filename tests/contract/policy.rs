@@ -8,13 +8,10 @@ use meshstore::{
         AuditFilter, Declaration, Granted, Isolation, Keys, Permission, Principal, Quota, ReadMode, Role, Set, Target,
         Transaction, Value, Watch,
     },
-    proto::v1::{
-        lock_client::LockClient,
-        {self},
-    },
-    security::Access,
-    server::protocol::{methods, methods::Method},
+    proto::v1::{self, lock_client::LockClient},
 };
+use meshstore_platform::security::Access;
+use meshstore_server::protocol::methods::{self, Method};
 use meshstore_test_support::{nodes::Nodes, simulated};
 use serde_json::json;
 use tonic::{

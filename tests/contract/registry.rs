@@ -310,7 +310,7 @@ async fn names_are_unique_if_so_configured(registry: &Registry) {
     same["name"] = format!("{one} name").into();
     let reported = refused(contracts.create(&same.to_string())).await;
     assert!(
-        matches!(&reported, Error::AlreadyExists { kind: "contract", name } if name.contains(&one) && name.contains("names are unique")),
+        matches!(&reported, Error::AlreadyExists { kind: "contract", name, .. } if name.contains(&one) && name.contains("names are unique")),
         "{reported}"
     );
     contracts.set_settings(Settings { unique_names: false, ..Settings::default() }).await.unwrap();

@@ -3,7 +3,8 @@
 
 use std::process::Stdio;
 
-use meshstore::{limits, proto::v1};
+use meshstore::proto::v1;
+use meshstore_api::limits;
 use meshstore_test_support::{has_program, nodes::Nodes};
 use prost::Message as _;
 use serde_json::{Value, json};

@@ -2,14 +2,12 @@
 
 use std::path::Path;
 
-use meshstore::{
-    environment::disk::OpenMode,
-    layers::erasure::{self, Erasure, Order},
-    state::View,
-    storage::{
-        codec,
-        encryption::{self, FileKey},
-    },
+use meshstore_core::View;
+use meshstore_domain::erasure::{self, Erasure, Order};
+use meshstore_platform::disk::OpenMode;
+use meshstore_store::{
+    codec,
+    encryption::{self, FileKey},
 };
 use meshstore_test_support::{keys::KeyFile, sim_disk::SimDisk, state_machine::Store};
 

@@ -1,6 +1,6 @@
 //! A history with every operation, and with all events that happen without one, such as expiry.
 
-use meshstore::model::{
+use meshstore_api::model::{
     Outcome, Reference, ScopeId, keyspace,
     proposal::{Action, Call},
     transaction::{Operation, Put, ScopeSettings, Transaction},

@@ -9,34 +9,28 @@ mod history;
 use std::{collections::BTreeMap, fmt::Write, path::PathBuf};
 
 use bytes::Bytes;
-use meshstore::{
-    layers::{
-        policy::users::{PasswordVerifier, User},
-        topology::{
-            Draft, applied, change, {self},
-        },
+use meshstore_api::model::{
+    Entry, Key, OperationResult, Outcome, Record, Reference, ReferenceMode, Refusal, ScopeId,
+    history::HistoryLimits,
+    keyspace,
+    proposal::{Action, Batch, Call, Guards, Proposal},
+    topology::{
+        Cause, ItemKind, JoinPolicy, KeepExisting, MeshChange, NodeChange, NodeSpec, Note, RegionChange, RouteChange,
+        RouteSpec, Spec, Status,
     },
-    model::{
-        Entry, Key, OperationResult, Outcome, Record, Reference, ReferenceMode, Refusal, ScopeId,
-        history::HistoryLimits,
-        keyspace,
-        proposal::{Action, Batch, Call, Guards, Proposal},
-        topology::{
-            Cause, ItemKind, JoinPolicy, KeepExisting, MeshChange, NodeChange, NodeSpec, Note, RegionChange,
-            RouteChange, RouteSpec, Spec, Status,
-        },
-        transaction::{Compare, NumberField, Operation, Origin, Put, Relation, ScopeField, ScopeSettings, Transaction},
-    },
-    raft::monitor::divergence::{Check, Checks},
-    state::{
-        Meta, View,
-        history::{History, Start},
-        scope, session, stored, view,
-    },
-    storage::codec::{
-        Kind, {self},
-    },
+    transaction::{Compare, NumberField, Operation, Origin, Put, Relation, ScopeField, ScopeSettings, Transaction},
 };
+use meshstore_core::{
+    Meta, View,
+    history::{History, Start},
+    scope, session, stored, view,
+};
+use meshstore_domain::{
+    policy::users::{PasswordVerifier, User},
+    topology::{self, Draft, applied, change},
+};
+use meshstore_raft::monitor::divergence::{Check, Checks};
+use meshstore_store::codec::{self, Kind};
 use serde::{Serialize, de::DeserializeOwned};
 
 use self::history::history;
@@ -489,7 +483,7 @@ impl view::Source for Nothing {
         Ok(vec![])
     }
 
-    fn fault(&self, fault: meshstore::error::Fault) -> meshstore::Error {
+    fn fault(&self, fault: meshstore_api::error::Fault) -> meshstore::Error {
         panic!("{fault}")
     }
 }
@@ -567,7 +561,7 @@ fn the_state_metadata() {
 
 #[test]
 fn keyspace_numbers_and_constants_of_apply() {
-    use meshstore::state::constants as of;
+    use meshstore_core::constants as of;
     let numbers = [
         keyspace::MESSAGES,
         keyspace::STATE,

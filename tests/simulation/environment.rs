@@ -9,14 +9,12 @@ use std::{
     time::Duration,
 };
 
-use meshstore::{
-    environment::{
-        Clock, Environment,
-        executor::{Executor, Running, Signal, Step, Worker},
-    },
-    error::Fault,
-};
+use meshstore_api::error::Fault;
 use meshstore_dev::node::Network;
+use meshstore_platform::{
+    Clock, Environment,
+    executor::{Executor, Running, Signal, Step, Worker},
+};
 use meshstore_test_support::{sim_disk::SimDisk, simulated::SimNet};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 

@@ -7,7 +7,9 @@ use std::{
     time::Duration,
 };
 
-use meshstore::{model::Position, raft::state_machine::Observer, state::Commit};
+use meshstore_api::model::Position;
+use meshstore_core::Commit;
+use meshstore_raft::state_machine::Observer;
 
 use super::environment::Knobs;
 

@@ -6,8 +6,8 @@
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
-use meshstore::raft::log;
 use meshstore_check::liveness::{AgeLimits, Load, Phase, Usage};
+use meshstore_raft::log;
 use meshstore_test_support::{
     lasting::{Lasting, Scenario, gauge},
     sim_disk::SimDisk,

@@ -14,21 +14,17 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::LocalBoxFuture};
-use meshstore::{
-    config::{Config, Flags},
-    raft::{
-        log::{
-            Log, {self},
-        },
-        types::position_of,
-    },
-    server,
-};
 use meshstore_check::{
     history::Verdict,
     workloads::{self, Stage, Workload},
 };
 use meshstore_dev::{Links, NodeFaults, Party};
+use meshstore_platform::config::{Config, Flags};
+use meshstore_raft::{
+    log::{self, Log},
+    types::position_of,
+};
+use meshstore_server as server;
 use meshstore_test_support::{
     keys::KeyFile,
     lasting::{EXCURSION, Lasting, Scenario, THIN_LINK_DELAY, YEAR_MS},
@@ -763,7 +759,7 @@ impl Incarnation {
         let observer = Some(ledger.observer(id, self.knobs.clone()));
         let runtime = tokio::runtime::Handle::current();
         let ended = server::serve(environment, config, observer, runtime, self.stop.notified()).await;
-        let asks = ended.as_ref().err().is_some_and(meshstore::error::Fault::asks_for_rebuild);
+        let asks = ended.as_ref().err().is_some_and(meshstore_api::error::Fault::asks_for_rebuild);
         let reason = ended.err().map_or_else(|| "it was told to".to_string(), |fault| fault.to_string());
         // A broken disk is part of the plan, and a removed node stops with a message; anything else is a bug.
         let removed = reason.contains("its id is retired");

@@ -10,12 +10,14 @@ use std::{
 use meshstore::{
     Client,
     client::{Builder, Tls},
-    config::{Config, Flags},
-    environment::Environment,
-    model::Principal,
-    security::{issue::Authority, tokens::Tokens},
-    server,
 };
+use meshstore_api::model::Principal;
+use meshstore_platform::{
+    Environment,
+    config::{Config, Flags},
+    security::{issue::Authority, tokens::Tokens},
+};
+use meshstore_server as server;
 use tempfile::TempDir;
 use tokio::{sync::oneshot, task::JoinHandle};
 

@@ -3,7 +3,7 @@
 use std::{fmt::Display, path::PathBuf};
 
 use bytes::Bytes;
-use meshstore_api::{Error, Result};
+use meshstore_api::{Error, Result, error::Cause};
 use meshstore_embedded::{Embedded, Memory, sqlite::Sqlite};
 use tokio::task::spawn_blocking;
 
@@ -51,5 +51,5 @@ impl EmbeddedStore {
 
 /// The error for a store that cannot be opened or closed.
 fn unavailable(fault: impl Display) -> Error {
-    Error::Unavailable { reason: fault.to_string(), leader: None }
+    Error::unavailable(Cause::Stopping, fault.to_string())
 }

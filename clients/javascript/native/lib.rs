@@ -15,7 +15,7 @@ mod watch;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use meshstore_api::{Error, Result, proto::status_from_error, telemetry};
+use meshstore_api::{Error, Result, error::Cause, proto::status_from_error, telemetry};
 use napi::{
     Env,
     bindgen_prelude::{Buffer, Either, PromiseRaw},
@@ -93,7 +93,7 @@ impl Store {
     }
 
     fn backend(&self) -> Result<Backend> {
-        self.lock().clone().ok_or_else(|| Error::Unavailable { reason: "the store is closed".into(), leader: None })
+        self.lock().clone().ok_or_else(|| Error::unavailable(Cause::Stopping, "the store is closed"))
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Backend>> {

@@ -26,7 +26,7 @@ impl From<Failure> for PyErr {
     fn from(Failure { error, text }: Failure) -> Self {
         new_exception(exception_class(&error), &text, |exception| match &error {
             Error::InvalidArgument { field, .. } => exception.setattr("field", field),
-            Error::NotFound { kind, name } | Error::AlreadyExists { kind, name } => {
+            Error::NotFound { kind, name } | Error::AlreadyExists { kind, name, .. } => {
                 exception.setattr("kind", kind)?;
                 exception.setattr("name", name)?;
                 describe_duplicate(&error, exception)

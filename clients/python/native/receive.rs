@@ -11,7 +11,7 @@ use std::{
 use meshstore_api::{
     Result,
     model::{mail::ClaimedMail, millis},
-    proto::{latest, v1},
+    proto::v1,
 };
 use meshstore_client::{
     Client, Delivery, Mailbox,
@@ -124,5 +124,5 @@ pub(crate) fn to_python(delivery: &Delivery) -> Result<Decoded> {
         claim_ms: millis(delivery.claim_time()),
     };
     let mail = ClaimedMail { claimed, envelope: delivery.envelope().clone() };
-    Decoded::from_typed("Delivery", &latest::Delivery::from(mail))
+    Decoded::from_typed("Delivery", &v1::Delivery::from(mail))
 }

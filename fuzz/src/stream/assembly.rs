@@ -4,12 +4,12 @@
 use std::{collections::BTreeMap, sync::OnceLock};
 
 use bytes::Bytes;
-use meshstore::{
-    layers::mesh::large::{Assembled, Assembly},
+use meshstore::proto::v1;
+use meshstore_api::{
     limits,
     model::mesh::{Chunk, LargeContent, Message, UploadHeader},
-    proto::v1,
 };
+use meshstore_domain::mesh::large::{Assembled, Assembly};
 
 use super::{
     super::{

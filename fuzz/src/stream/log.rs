@@ -4,23 +4,24 @@ use std::collections::BTreeMap;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
-use meshstore::{
-    Error, Result,
-    layers::{
-        Write,
-        consensus_log::{append, application, application_entry, delete, get, list},
-    },
+use meshstore::{Error, Result, proto::v1};
+use meshstore_api::{
     model::{
         Outcome, Position, ReadStamp,
         consensus_log::{Indexes, LogEntry, RaftEntry, RaftPart, RaftPayload, StoredEntry},
         mesh::{Page, PageRequest},
         proposal::{Action, Batch, Guards, Proposal},
     },
-    proto::{consensus_log::raft_part, convert::read_header, v1},
-    storage::codec::{
-        Kind, {self},
+    proto::{
+        ReadResponse,
+        convert::{consensus_log::raft_part, read_header},
     },
 };
+use meshstore_domain::{
+    Write,
+    consensus_log::{append, application, application_entry, delete, get, list},
+};
+use meshstore_store::codec::{self, Kind};
 
 use super::{
     super::{
@@ -142,7 +143,7 @@ impl Case {
             Ok(found) => {
                 assert_eq!(Some(&found), expected.last());
                 let header = read_header(ReadStamp { revision: 1, age_ms: 2 }, 3);
-                let answer = sent(&v1::GetEntryResponse::from((header, found.clone())));
+                let answer = sent(&v1::GetEntryResponse::with_header(header, found.clone()));
                 assert_eq!(StoredEntry::try_from(answer), Ok(found));
             }
             Err(error) => {
@@ -167,7 +168,7 @@ impl Case {
                 }
             };
             let header = read_header(ReadStamp { revision: listed.revision, age_ms: 2 }, 3);
-            let answer = sent(&v1::ListEntriesResponse::from((header, listed.clone())));
+            let answer = sent(&v1::ListEntriesResponse::with_header(header, listed.clone()));
             assert_eq!(Page::<StoredEntry>::try_from(answer).as_ref(), Ok(&listed));
             assert!(limit == 0 || listed.items.len() <= limit as usize);
             assert!(!listed.items.is_empty() || listed.next_cursor.is_empty());

@@ -11,34 +11,28 @@ mod rules;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use meshstore::{
-    Error, Result,
-    layers::{
-        Write,
-        mesh::{
-            large::{
-                Assembled, Assembly, Content, Reclaim, UploadId, {self},
-            },
-            message,
-            retention::{
-                Trim, {self},
-            },
-        },
-    },
+use meshstore::{Error, Result, proto::v1};
+use meshstore_api::{
     limits,
     model::{
         Outcome, ReadStamp, ScopeId,
-        keyspace::{
-            INDEX_MESSAGE_UPLOAD, NO_SCOPE, {self},
-        },
+        keyspace::{self, INDEX_MESSAGE_UPLOAD, NO_SCOPE},
         mesh::{Chunk, LargeContent, Message, MessageFilter, Page, PageRequest, Retention, Stored, UploadHeader},
         proposal::Action,
         transaction::{Compare, Operation, Transaction},
     },
-    proto::{convert::read_header, large as frames, v1},
-    state::{
-        Change, View,
-        sweep::{Step, Sweep, SweepContext},
+    proto::convert::{large as frames, read_header},
+};
+use meshstore_core::{
+    Change, View,
+    sweep::{Step, Sweep, SweepContext},
+};
+use meshstore_domain::{
+    Write,
+    mesh::{
+        large::{self, Assembled, Assembly, Content, Reclaim, UploadId},
+        message,
+        retention::{self, Trim},
     },
 };
 

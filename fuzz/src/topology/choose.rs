@@ -1,9 +1,7 @@
 //! Generates requests from the fuzzer's input. Most refer to existing items, so that they are likely to succeed.
 
-use meshstore::{
-    model::topology::{Item, ItemKind, JoinPolicy, Status},
-    proto::v1,
-};
+use meshstore::proto::v1;
+use meshstore_api::model::topology::{Item, ItemKind, JoinPolicy, Status};
 
 use super::{
     super::{input::Input, wire::sent},

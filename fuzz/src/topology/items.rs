@@ -5,8 +5,8 @@ use std::{
     rc::Rc,
 };
 
-use meshstore::{
-    layers::topology::read,
+use meshstore::proto::v1;
+use meshstore_api::{
     model::{
         mesh::{Page, PageRequest, Stored},
         topology::{
@@ -14,9 +14,13 @@ use meshstore::{
             RouteChange, RouteSpec, Spec,
         },
     },
-    proto::{convert::read_header, topology, v1},
-    state::View,
+    proto::{
+        ReadResponse,
+        convert::{read_header, topology},
+    },
 };
+use meshstore_core::View;
+use meshstore_domain::topology::read;
 
 use super::super::wire::sent;
 
@@ -114,8 +118,8 @@ pub(super) fn shown(view: &View, items: &Items, mesh_id: &str) -> MeshTopology {
 
 /// Sends a topology over the wire, asserts that only the hash of its join key is lost, and returns what arrives.
 pub(super) fn round_trip(topology: MeshTopology) -> MeshTopology {
-    let header = read_header(meshstore::model::ReadStamp { revision: 1, age_ms: 2 }, 3);
-    let told = MeshTopology::try_from(sent(&v1::ShowTopologyResponse::from((header, topology.clone()))));
+    let header = read_header(meshstore_api::model::ReadStamp { revision: 1, age_ms: 2 }, 3);
+    let told = MeshTopology::try_from(sent(&v1::ShowTopologyResponse::with_header(header, topology.clone())));
     let told = told.expect("an answer is understood");
     assert_eq!(told, MeshTopology { mesh: without_key(topology.mesh), ..topology });
     told

@@ -1,20 +1,18 @@
 //! Requests that change the topology: generated, or decoded from raw bytes, and decided as the service does.
 
-use meshstore::{
-    Error, Result,
-    layers::{
-        Write,
-        topology::{
-            Draft,
-            change::{
-                Ids, {self},
-            },
-            check_note, confirm, {self as layer},
-        },
-    },
+use meshstore::{Error, Result, proto::v1};
+use meshstore_api::{
     model::topology::{Cause, Edit, ItemKind, KeepExisting, MeshChange, NewNode, Note, RegionChange},
-    proto::{convert::required, topology::spec, v1},
-    state::View,
+    proto::convert::{required, topology::spec},
+};
+use meshstore_core::View;
+use meshstore_domain::{
+    Write,
+    topology::{
+        self as layer, Draft,
+        change::{self, Ids},
+        check_note, confirm,
+    },
 };
 
 use super::super::wire::decode;
@@ -84,7 +82,7 @@ pub(super) struct Decision {
     /// The id of the created item that the response returns, if any.
     pub(super) created: Option<String>,
     /// The specification that it applies.
-    pub(super) applied: Option<meshstore::model::topology::Spec>,
+    pub(super) applied: Option<meshstore_api::model::topology::Spec>,
 }
 
 /// A stand-in for the hash of a join key, which need not be secret here.

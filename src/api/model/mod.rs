@@ -24,7 +24,7 @@ mod storage;
 
 pub use call::{isolation, kind, read, session, trace, update_mask};
 pub use coordination::{history, lease, watch};
-pub use documents::{declaration, document, duplicate, insight, migration, migration_v1, schema};
+pub use documents::{declaration, document, duplicate, insight, migration, schema};
 pub use formats::{file_kind, json, lookalike, stored_json, text, text_file};
 pub use meshes::{consensus_log, health, mail, mailbox, mesh, paths, presence, service, topology};
 pub use numbers::{digits, finite};

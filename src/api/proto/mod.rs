@@ -3,7 +3,6 @@
 //!
 //! * [`v1`] is generated from `proto/meshstore/v1`. Only code that speaks gRPC uses its types: the server, the client, and the
 //!   calls between nodes in `raft` and `node`.
-//! * [`latest`] is `v1` with the fields that were added to released messages.
 //! * [`convert`] converts between model values and wire messages. Server and client use the same functions,
 //!   so a field cannot be written by one and ignored by the other.
 //! * `json` (a feature) converts encoded messages to JSON and back.
@@ -37,20 +36,4 @@ pub const FILE_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/de
 )]
 pub mod v1 {
     tonic::include_proto!("meshstore.v1");
-}
-
-/// All messages as the protos define them. A name refers to the type of [`v1`], unless that has a successor (`successors.rs`).
-/// This module is not exported, so its types may grow.
-#[allow(
-    missing_docs,
-    unused_variables,
-    clippy::all,
-    clippy::allow_attributes_without_reason,
-    reason = "generated; its documentation is in proto/"
-)]
-pub mod latest {
-    pub use super::v1::*;
-
-    include!(concat!(env!("OUT_DIR"), "/latest/meshstore.v1.rs"));
-    include!(concat!(env!("OUT_DIR"), "/latest/conversions.rs"));
 }

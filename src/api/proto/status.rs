@@ -1,19 +1,21 @@
 //! Conversions between [`Error`] and gRPC statuses.
 //!
 //! Every status made by a node has a `google.rpc.ErrorInfo` with the domain `meshstore`. Its `reason` names the variant, and its
-//! metadata holds the fields. Standard details for generic tools are added (`BadRequest`, `ResourceInfo`, `RetryInfo`). A status
-//! without that `ErrorInfo` comes from the transport, a proxy or the gRPC library, which cannot know whether the call was
-//! executed. It becomes [`Error::Unknown`], unless its code leaves no doubt.
+//! metadata holds the fields, among them the `cause`. Standard details for generic tools are added (`BadRequest`, `ResourceInfo`,
+//! `RetryInfo`). A status without that `ErrorInfo` comes from the transport, a proxy or the gRPC library, which cannot know whether the
+//! call was executed. It becomes [`Error::Unknown`], unless its code leaves no doubt.
 //!
 //! Texts are shortened, so that a status always fits into the 8 KiB of headers that common clients accept.
 
 use std::{collections::HashMap, error::Error as _, time::Duration};
 
+use serde_json::value::RawValue;
 use tonic::{Code, ConnectError, Status};
 use tonic_types::{ErrorDetails, ErrorInfo, StatusExt};
 
 use crate::{
     Error,
+    error::Cause,
     model::{duplicate::Duplicate, kind, text::shortened},
 };
 
@@ -28,8 +30,7 @@ pub const ENDPOINT: &str = "endpoint";
 /// The advice for a client that has connected to the wrong port of a node.
 const CALL_CLIENT_ADDRESS: &str = "call the node's client address (by default port 7401 of node 1)";
 /// The `Unavailable` reason for a call that the node does not implement.
-pub const UNKNOWN_CALL: &str =
-    "the node does not know this call: it runs an older meshstore, or is not a meshstore node";
+const UNKNOWN_CALL: &str = "the node does not know this call: it runs an older meshstore, or is not a meshstore node";
 /// The retry delay if an overloaded server specifies none, in milliseconds.
 const RETRY_AFTER_MS: u64 = 100;
 /// Longest status message, in bytes.
@@ -75,7 +76,8 @@ impl From<Status> for Error {
 
 /// Converts an error to a status.
 pub fn status_from_error(error: &Error) -> Status {
-    let (code, reason, fields) = code_reason_and_fields(error);
+    let (code, reason, mut fields) = code_reason_and_fields(error);
+    fields.extend(error.cause().name().map(|name| ("cause", name.into())));
     let metadata: HashMap<_, _> =
         fields.into_iter().map(|(name, text)| (name.into(), shortened(&text, DETAIL_BYTES))).collect();
     let mut details = ErrorDetails::with_error_info(reason, DOMAIN, metadata);
@@ -83,7 +85,7 @@ pub fn status_from_error(error: &Error) -> Status {
         Error::InvalidArgument { field, rule, .. } => {
             details.add_bad_request_violation(shortened(field, DETAIL_BYTES), shortened(rule, DETAIL_BYTES));
         }
-        Error::NotFound { kind, name } | Error::AlreadyExists { kind, name } => {
+        Error::NotFound { kind, name } | Error::AlreadyExists { kind, name, .. } => {
             details.set_resource_info(*kind, shortened(name, DETAIL_BYTES), "", "");
         }
         Error::ResourceExhausted { retry_after_ms, .. } => {
@@ -126,13 +128,13 @@ fn code_reason_and_fields(error: &Error) -> (Code, &'static str, Vec<(&'static s
             let fields = vec![("age_ms", age_ms.to_string()), ("max_age_ms", max_age_ms.to_string())];
             (Code::FailedPrecondition, reason::TOO_STALE, fields)
         }
-        Error::Unavailable { reason, leader } => {
+        Error::Unavailable { reason, leader, .. } => {
             let mut fields = vec![("text", reason.clone())];
             fields.extend(leader.iter().map(|leader| ("leader", leader.clone())));
             (Code::Unavailable, reason::NOT_APPLIED, fields)
         }
         Error::Unknown(message) => (Code::Unknown, reason::OUTCOME_UNKNOWN, vec![("text", message.clone())]),
-        Error::DeadlineExceeded { deadline_ms, waiting_for, may_have_applied } => {
+        Error::DeadlineExceeded { deadline_ms, waiting_for, may_have_applied, .. } => {
             let fields = vec![
                 ("deadline_ms", deadline_ms.to_string()),
                 ("waiting_for", waiting_for.clone()),
@@ -140,7 +142,7 @@ fn code_reason_and_fields(error: &Error) -> (Code, &'static str, Vec<(&'static s
             ];
             (Code::DeadlineExceeded, reason::DEADLINE_EXCEEDED, fields)
         }
-        Error::ResourceExhausted { reason, retry_after_ms } => {
+        Error::ResourceExhausted { reason, retry_after_ms, .. } => {
             let fields = vec![("text", reason.clone()), ("retry_after_ms", retry_after_ms.to_string())];
             (Code::ResourceExhausted, reason::TOO_BUSY, fields)
         }
@@ -165,6 +167,17 @@ fn duplicate_fields(Duplicate { collection, fields, values }: Duplicate) -> Vec<
     // Omits lists that are too long, since a truncated list would not be valid JSON.
     entries.retain(|(_, text)| text.len() <= DETAIL_BYTES);
     entries
+}
+
+/// Decodes what [`duplicate_fields`] encodes.
+fn duplicate_of(info: &ErrorInfo) -> Option<Duplicate> {
+    let collection = info.metadata.get("collection")?.clone();
+    let fields = serde_json::from_str(info.metadata.get("fields")?).ok()?;
+    let values: Vec<&RawValue> = match info.metadata.get("values") {
+        Some(values) => serde_json::from_str(values).ok()?,
+        None => Vec::new(),
+    };
+    Some(Duplicate { collection, fields, values: values.iter().map(ToString::to_string).collect() })
 }
 
 /// Converts a status to an error.
@@ -207,6 +220,7 @@ pub fn at_http_address() -> Error {
 fn from_details(info: &ErrorInfo, details: &ErrorDetails) -> Option<Error> {
     let text = |name: &str| info.metadata.get(name).cloned();
     let number = |name: &str| info.metadata.get(name).and_then(|number| number.parse::<u64>().ok());
+    let cause = info.metadata.get("cause").map_or(Cause::Other, |name| Cause::from_name(name));
     Some(match info.reason.as_str() {
         reason::INVALID_ARGUMENT => {
             let violation = details.bad_request()?.field_violations.first()?;
@@ -220,7 +234,11 @@ fn from_details(info: &ErrorInfo, details: &ErrorDetails) -> Option<Error> {
         }
         reason::ALREADY_EXISTS => {
             let resource = details.resource_info()?;
-            Error::AlreadyExists { kind: kind::known(&resource.resource_type), name: resource.resource_name.clone() }
+            Error::AlreadyExists {
+                kind: kind::known(&resource.resource_type),
+                name: resource.resource_name.clone(),
+                duplicate: duplicate_of(info).map(Box::new),
+            }
         }
         reason::REFUSED => Error::Refused(text("text")?),
         reason::CONFLICT => Error::Conflict(text("text")?),
@@ -233,16 +251,17 @@ fn from_details(info: &ErrorInfo, details: &ErrorDetails) -> Option<Error> {
             Error::NoLongerCovered { revision: number("revision")?, oldest: number("oldest")? }
         }
         reason::TOO_STALE => Error::TooStale { age_ms: number("age_ms")?, max_age_ms: number("max_age_ms")? },
-        reason::NOT_APPLIED => Error::Unavailable { reason: text("text")?, leader: text("leader") },
+        reason::NOT_APPLIED => Error::Unavailable { cause, reason: text("text")?, leader: text("leader") },
         reason::OUTCOME_UNKNOWN => Error::Unknown(text("text")?),
         reason::DEADLINE_EXCEEDED => Error::DeadlineExceeded {
+            cause,
             deadline_ms: number("deadline_ms")?,
             waiting_for: text("waiting_for")?,
             // Anything but an explicit "false" leaves the outcome unknown.
             may_have_applied: text("may_have_applied")? != "false",
         },
         reason::TOO_BUSY => {
-            Error::ResourceExhausted { reason: text("text")?, retry_after_ms: number("retry_after_ms")? }
+            Error::ResourceExhausted { cause, reason: text("text")?, retry_after_ms: number("retry_after_ms")? }
         }
         reason::PERMISSION_DENIED => Error::PermissionDenied(text("text")?),
         reason::UNAUTHENTICATED => Error::Unauthenticated(text("text")?),
@@ -262,16 +281,16 @@ fn from_transport(status: &Status) -> Error {
     let sent_by_server = status.source().is_none();
     match status.code() {
         // Without a connection the call was never sent. Only then is it certain that nothing happened.
-        Code::Unavailable if never_connected(status) => Error::Unavailable { reason: text, leader: None },
+        Code::Unavailable if never_connected(status) => Error::unavailable(Cause::Unreachable, text),
         // Load shedding and size limits come before the handlers, so nothing was executed.
         Code::ResourceExhausted if sent_by_server => {
-            Error::ResourceExhausted { reason: text, retry_after_ms: RETRY_AFTER_MS }
+            Error::ResourceExhausted { cause: Cause::Overloaded, reason: text, retry_after_ms: RETRY_AFTER_MS }
         }
         Code::InvalidArgument | Code::OutOfRange if sent_by_server => Error::invalid("request", "", text),
         Code::PermissionDenied if sent_by_server => Error::PermissionDenied(text),
         Code::Unauthenticated if sent_by_server => Error::Unauthenticated(text),
         // Another node may know the call, for example during a rolling upgrade, or if this endpoint is not a node.
-        Code::Unimplemented => Error::Unavailable { reason: UNKNOWN_CALL.into(), leader: None },
+        Code::Unimplemented => Error::unavailable(Cause::UnknownCall, UNKNOWN_CALL),
         _ => Error::Unknown(text),
     }
 }
@@ -282,7 +301,7 @@ fn from_handshake(error: &(dyn std::error::Error + 'static)) -> Option<Error> {
     // `source` skips the inner error of an `io::Error`.
     let inner = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
     let tls = error.downcast_ref::<Tls>().or_else(|| inner?.downcast_ref());
-    let unavailable = |reason: String| Some(Error::Unavailable { reason, leader: None });
+    let unavailable = |reason: String| Some(Error::unavailable(Cause::Unreachable, reason));
     match tls {
         Some(Tls::InvalidCertificate(Certificate::Expired | Certificate::ExpiredContext { .. })) => {
             unavailable("the node's certificate has expired".into())
@@ -370,9 +389,6 @@ fn never_connected(status: &Status) -> bool {
     sources(status).any(|error| error.is::<ConnectError>())
 }
 
-#[doc(hidden)] // Released name.
-pub use self::is_endpoint_error as is_of_address;
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -382,7 +398,7 @@ mod tests {
             Error::invalid("key", "a\tb", "must not be empty"),
             Error::NotFound { kind: "node state", name: "é\n\"x".into() },
             Error::NotFound { kind: "state", name: "k".repeat(crate::limits::KEY_BYTES) },
-            Error::AlreadyExists { kind: "namespace", name: "users".into() },
+            Error::already_exists("namespace", "users"),
             Error::Refused("the scope is full".into()),
             Error::Conflict("key a".into()),
             Error::ConditionFailed("key a has version 2".into()),
@@ -391,12 +407,26 @@ mod tests {
             Error::ViewTooOld { revision: 3, oldest: 9 },
             Error::NoLongerCovered { revision: 3, oldest: 9 },
             Error::TooStale { age_ms: u64::MAX, max_age_ms: 5 },
-            Error::Unavailable { reason: "no leader".into(), leader: None },
-            Error::Unavailable { reason: "not the leader".into(), leader: Some("127.0.0.1:7001".into()) },
+            Error::unavailable(Cause::NoLeader, "no leader"),
+            Error::Unavailable {
+                cause: Cause::NotLeader,
+                reason: "not the leader".into(),
+                leader: Some("127.0.0.1:7001".into()),
+            },
             Error::Unknown("lost leadership".into()),
-            Error::DeadlineExceeded { deadline_ms: 10, waiting_for: "apply".into(), may_have_applied: true },
-            Error::DeadlineExceeded { deadline_ms: 10, waiting_for: "a leader".into(), may_have_applied: false },
-            Error::ResourceExhausted { reason: "queue".into(), retry_after_ms: u64::MAX },
+            Error::DeadlineExceeded {
+                cause: Cause::Other,
+                deadline_ms: 10,
+                waiting_for: "apply".into(),
+                may_have_applied: true,
+            },
+            Error::DeadlineExceeded {
+                cause: Cause::Other,
+                deadline_ms: 10,
+                waiting_for: "a leader".into(),
+                may_have_applied: false,
+            },
+            Error::ResourceExhausted { cause: Cause::Overloaded, reason: "queue".into(), retry_after_ms: u64::MAX },
             Error::PermissionDenied("no".into()),
             Error::Unauthenticated("no token".into()),
             Error::TransactionAborted("key a was changed by others".into()),
@@ -448,7 +478,7 @@ mod tests {
     #[test]
     fn an_unimplemented_call_can_be_retried_on_another_node() {
         let error = error_from_status(&Status::unimplemented(""));
-        assert!(matches!(&error, Error::Unavailable { reason, .. } if reason.contains("older meshstore")), "{error}");
+        assert!(error.cause() == Cause::UnknownCall && error.is_retryable(), "{error}");
         assert!(!error.may_have_applied());
     }
 
@@ -460,7 +490,11 @@ mod tests {
         let status = status_from_error(&Error::NotFound { kind: "route", name: "a".into() });
         let resource = status.get_details_resource_info().unwrap();
         assert_eq!((resource.resource_type.as_str(), resource.resource_name.as_str()), ("route", "a"));
-        let status = status_from_error(&Error::ResourceExhausted { reason: "q".into(), retry_after_ms: 250 });
+        let status = status_from_error(&Error::ResourceExhausted {
+            cause: Cause::Overloaded,
+            reason: "q".into(),
+            retry_after_ms: 250,
+        });
         assert_eq!(status.get_details_retry_info().unwrap().retry_delay, Some(Duration::from_millis(250)));
     }
 

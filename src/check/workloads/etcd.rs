@@ -1,6 +1,6 @@
 //! The register operations through etcd's API, as a plain etcd client makes them: once, at any node, without a session.
 
-use meshstore_api::{Error, Result};
+use meshstore_api::{Error, Result, error::Cause};
 use meshstore_etcd::{
     errors::NO_LEADER,
     wire::{
@@ -32,9 +32,7 @@ async fn call<A: Message + Default + 'static>(
     };
     match tokio::time::timeout(ATTEMPT_TIMEOUT * 2, result).await {
         Ok(Ok(result)) => Ok(result.into_inner()),
-        Ok(Err(status)) if NO_LEADER.is(&status) => {
-            Err(Error::Unavailable { reason: "no leader".into(), leader: None })
-        }
+        Ok(Err(status)) if NO_LEADER.is(&status) => Err(Error::unavailable(Cause::NoLeader, "no leader")),
         Ok(Err(status)) => Err(Error::Unknown(status.message().into())),
         Err(_) => Err(Error::Unknown("no answer".into())),
     }
@@ -48,7 +46,7 @@ async fn send<A: Message + Default + 'static>(
     write: impl Message + 'static,
 ) -> Result<A> {
     let ping = call::<()>(channel.clone(), path::AUTH_STATUS, ()).await;
-    ping.map_err(|error| Error::Unavailable { reason: error.to_string(), leader: None })?;
+    ping.map_err(|error| Error::unavailable(Cause::Unreachable, error.to_string()))?;
     call(channel, path, write).await
 }
 

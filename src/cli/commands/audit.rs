@@ -15,7 +15,7 @@ use meshstore_api::{
         numbers::placeholder,
     },
 };
-use meshstore_client::{AuditFilter, AuditOutcome, Audited, PageRequest, Verified};
+use meshstore_client::{AuditFilter, AuditOutcome, AuditVerification, Audited, PageRequest};
 use serde_json::{Value as Json, json};
 
 use crate::{
@@ -188,7 +188,7 @@ async fn verify(session: &Session, seal: &str) -> Result<(), Failure> {
     bar.set_style(progress::style("{prefix:>14} {human_pos} {per_sec}"));
     let verified = session.reader()?.audit().verify(seal, |verified| bar.set_position(verified.operations)).await?;
     bar.finish_and_clear();
-    let Verified { seals, operations, dropped, flaws, unsealed, last_seal, known, revision, .. } = &verified;
+    let AuditVerification { seals, operations, dropped, flaws, unsealed, last_seal, known, revision, .. } = &verified;
     let is_seal_missing = !seal.is_empty() && !known;
     let problems_json: Vec<Json> =
         flaws.iter().map(|problem| json!({ "record": problem.record, "what": problem.what })).collect();

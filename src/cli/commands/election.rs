@@ -33,7 +33,7 @@ pub(crate) enum Command {
         /// Name of the election or lock
         name: String,
         /// Exit after N lines
-        #[arg(long, alias = "lines", value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
         count: Option<u64>,
     },
     /// Remove the leader or a candidate, by ending its lease

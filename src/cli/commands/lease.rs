@@ -7,7 +7,7 @@ use std::{
 
 use clap::Subcommand;
 use meshstore_api::{Error, model::millis};
-use meshstore_client::{AttachedKey, Kept, Lease};
+use meshstore_client::{AttachedKey, Lease, Renewals};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -147,7 +147,7 @@ fn is_transient(error: &Error) -> bool {
 
 /// Renews leases once. Returns the shortest TTL.
 async fn keep_alive(session: &Session, ids: Vec<u64>) -> Result<Duration, Failure> {
-    let Kept { kept: renewed, missing } = session.writer()?.leases().keep_all_alive(ids).await?;
+    let Renewals { kept: renewed, missing } = session.writer()?.leases().keep_all_alive(ids).await?;
     let json = json!({
         "kept": renewed.iter().map(|(id, ttl_ms)| json!({ "id": id, "ttl_ms": ttl_ms })).collect::<Vec<_>>(),
         "missing": missing,

@@ -3,11 +3,8 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use meshstore_api::{
-    model::update_mask::UpdateMask,
-    proto::{latest, v1},
-};
-use meshstore_client::{Client, Explained, Granted, Held, PolicyGrant, Principal, Quota, Role, Rule};
+use meshstore_api::{model::update_mask::UpdateMask, proto::v1};
+use meshstore_client::{Client, EffectiveRule, Granted, PolicyExplanation, PolicyGrant, Principal, Quota, Role, Rule};
 use prost::Message as _;
 use serde_json::{Value as Json, json};
 
@@ -282,7 +279,7 @@ fn row(grant: &PolicyGrant) -> Vec<String> {
 /// What `why-denied` shows.
 struct Explanation {
     allowed: bool,
-    held: Vec<Held>,
+    held: Vec<EffectiveRule>,
     /// The rules that would allow the request if the principal's token had a certain group.
     by_groups: Vec<v1::HeldRule>,
 }
@@ -291,16 +288,16 @@ struct Explanation {
 async fn explain(client: &Client, principal: &Principal, needed: &Rule) -> Result<Explanation, Failure> {
     let request = v1::ExplainPolicyRequest { read: None, principal: principal.to_string(), needed: needed.to_string() };
     let response = client.call_encoded("/meshstore.v1.Policy/Explain", request.encode_to_vec().into()).await?;
-    let mut response = latest::ExplainPolicyResponse::decode(response)
+    let mut response = v1::ExplainPolicyResponse::decode(response)
         .map_err(|error| Failure::Failed(format!("the node's response cannot be read: {error}")))?;
     let by_groups = std::mem::take(&mut response.by_groups);
-    let Explained { allowed, held } = v1::ExplainPolicyResponse::from(response).try_into()?;
+    let PolicyExplanation { allowed, held } = v1::ExplainPolicyResponse::from(response).try_into()?;
     Ok(Explanation { allowed, held, by_groups })
 }
 
 fn explanation_json(Explanation { allowed, held, by_groups }: &Explanation, needed: &Rule) -> Json {
     let by_groups = by_groups.iter().map(|held| json!({ "rule": held.rule, "through": held.through, "to": held.to }));
-    let held = held.iter().map(|Held { rule, through, to }| {
+    let held = held.iter().map(|EffectiveRule { rule, through, to }| {
         json!({ "rule": rule.to_string(), "through": through, "to": to, "enough": rule.covers(needed) })
     });
     json!({ "allowed": allowed, "held": held.collect::<Vec<_>>(), "by_groups": by_groups.collect::<Vec<_>>() })
@@ -319,7 +316,9 @@ fn explanation_text(
         false => format!("{principal} lacks this permission: {needed}"),
     }];
     let mark = |rule: &Rule| if rule.covers(needed) { '+' } else { ' ' };
-    lines.extend(held.iter().map(|Held { rule, through, to }| format!("{} {rule} ({through}, to {to})", mark(rule))));
+    lines.extend(
+        held.iter().map(|EffectiveRule { rule, through, to }| format!("{} {rule} ({through}, to {to})", mark(rule))),
+    );
     if held.is_empty() {
         lines.push("no permission was granted to it, by name or by a wildcard".into());
     }

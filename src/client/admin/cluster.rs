@@ -9,7 +9,7 @@ use bytes::Bytes;
 use meshstore_api::{
     Error, Result,
     proto::{
-        error_from_status, latest,
+        error_from_status,
         v1::{self, backup_part::Part},
     },
 };
@@ -227,14 +227,14 @@ impl Cluster {
         &self,
         endpoints: Vec<Arc<Endpoint>>,
         with_hash: bool,
-    ) -> Vec<(String, Result<latest::StatusResponse>)> {
+    ) -> Vec<(String, Result<v1::StatusResponse>)> {
         let mut requests = JoinSet::new();
         for endpoint in endpoints {
             let client = self.client.clone();
             requests.spawn(async move {
                 let status = client.call_once(endpoint.clone(), v1::StatusRequest { with_hash }).await;
                 if let Ok(status) = &status {
-                    client.shared.endpoints.update_from_status(&endpoint, &status.clone().into());
+                    client.shared.endpoints.update_from_status(&endpoint, status);
                 }
                 (endpoint.address.clone(), status)
             });
@@ -248,8 +248,8 @@ impl Cluster {
 }
 
 /// Like [`Cluster::status_of_all`], with the fields that [`Status`] lacks.
-pub async fn latest_status_of_all(cluster: &Cluster, with_hash: bool) -> Vec<(String, Result<latest::StatusResponse>)> {
-    let mut responses: Vec<(String, Result<latest::StatusResponse>)> = Vec::new();
+pub async fn latest_status_of_all(cluster: &Cluster, with_hash: bool) -> Vec<(String, Result<v1::StatusResponse>)> {
+    let mut responses: Vec<(String, Result<v1::StatusResponse>)> = Vec::new();
     // The responses list all members, so the second round queries the members that the client has just discovered.
     for _ in 0..2 {
         let known = cluster.client.shared.endpoints.all();

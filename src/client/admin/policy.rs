@@ -11,7 +11,7 @@ use meshstore_api::{
         policy::{Granted, PolicyExplanation, PolicyGrant, Quota, Role, Rule},
         update_mask::UpdateMask,
     },
-    proto::{latest, v1},
+    proto::v1,
 };
 
 use crate::{Client, Page, PageRequest, Written, pages};
@@ -81,7 +81,7 @@ impl Policy {
 
     #[doc(hidden)] // For the CLI.
     pub async fn put_role_masked(&self, role: Role, mask: UpdateMask) -> Result<Written> {
-        self.0.write(latest::PutRoleRequest { attempt: None, role: Some(role.into()), update_mask: mask.0 }).await
+        self.0.write(v1::PutRoleRequest { attempt: None, role: Some(role.into()), update_mask: mask.0 }).await
     }
 
     /// Deletes a role and all grants of it.
@@ -107,7 +107,7 @@ impl Policy {
 
     #[doc(hidden)] // For the CLI.
     pub async fn put_quota_masked(&self, quota: Quota, mask: UpdateMask) -> Result<Written> {
-        self.0.write(latest::PutQuotaRequest { attempt: None, quota: Some(quota.into()), update_mask: mask.0 }).await
+        self.0.write(v1::PutQuotaRequest { attempt: None, quota: Some(quota.into()), update_mask: mask.0 }).await
     }
 
     /// Deletes the quota of a principal.

@@ -8,7 +8,9 @@ use std::{future::Future, time::Duration};
 
 use bytes::Bytes;
 use meshstore_api::{
-    Error, Result, limits,
+    Error, Result,
+    error::Cause,
+    limits,
     model::{
         kind,
         lease::{Fence, Holder},
@@ -140,8 +142,12 @@ impl Lock {
                 Err(error) => return Err(error),
             };
             if Instant::now() >= give_up_at {
-                let reason = transient_error.map_or("which is held by others".into(), |error| error.to_string());
+                let (cause, reason) = match transient_error {
+                    Some(error) => (error.cause(), error.to_string()),
+                    None => (Cause::LockHeld, "which is held by others".into()),
+                };
                 return Err(Error::DeadlineExceeded {
+                    cause,
                     deadline_ms: millis(timeout),
                     waiting_for: format!("the lock {}, {reason}", self.name),
                     may_have_applied: false,
@@ -162,8 +168,8 @@ impl Lock {
             None => match timeout_at(request_deadline(give_up_at), LockLease::grant(self)).await {
                 Ok(granted) => lock_lease.insert(granted?),
                 Err(_) => {
-                    let reason = "the store has not granted a lease in time".into();
-                    return Err(Error::Unavailable { reason, leader: None });
+                    let reason = "the store has not granted a lease in time";
+                    return Err(Error::unavailable(Cause::Other, reason));
                 }
             },
         };

@@ -14,10 +14,6 @@ use meshstore_api::{
 use serde::Serialize;
 use serde_json::{json, value::RawValue};
 
-#[doc(hidden)] // Released name.
-pub use self::BatchError as Unfinished;
-#[doc(hidden)] // Released name.
-pub use self::BatchProgress as Batched;
 use super::{CollectionName, Documents};
 
 /// How many documents are changed in one transaction, if they are small enough.

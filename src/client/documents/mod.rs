@@ -28,7 +28,7 @@ use meshstore_api::{
         schema::Misfit,
         update_mask::UpdateMask,
     },
-    proto::{convert::expected, documents::projection, latest, query::fields, v1},
+    proto::{convert::expected, documents::projection, query::fields, v1},
 };
 use serde::Serialize;
 
@@ -122,7 +122,7 @@ impl Documents {
         }
         let (service, collection) = self.names();
         let request = v1::RequestCollectionRequest::new(service, collection, declaration, drop_other_indexes);
-        self.client().execute(latest::RequestCollectionRequest { update_mask: mask.0, ..request.into() }).await
+        self.client().execute(v1::RequestCollectionRequest { update_mask: mask.0, ..request.into() }).await
     }
 
     /// Like [`declare`](Self::declare), and waits until the new indexes are built. Only then do queries use them, and only then
@@ -350,7 +350,7 @@ impl Documents {
     /// demand.
     pub async fn modify(&self, modification: Modification) -> Result<Modified> {
         let (service, collection) = self.names();
-        let request = latest::UpdateRequest::from(v1::UpdateRequest::new(service, collection, modification));
+        let request = v1::UpdateRequest::from(v1::UpdateRequest::new(service, collection, modification));
         let response = self.client().execute(request).await?;
         let v1::UpdateResponse { matched, modified, upserted_id, .. } = response;
         Ok(Modified { matched, modified, upserted_id })

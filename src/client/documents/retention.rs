@@ -9,7 +9,7 @@ use meshstore_api::{
         insight::{Archive, DocumentRetention, RetentionStatus},
         update_mask::UpdateMask,
     },
-    proto::{latest, query::fields, v1},
+    proto::{query::fields, v1},
 };
 
 use super::{CollectionName, Documents};
@@ -54,7 +54,7 @@ impl Documents {
         let retention = Some(retention.into());
         let update_mask = mask.0;
         self.client()
-            .write(latest::SetDocumentRetentionRequest { attempt: None, service, collection, retention, update_mask })
+            .write(v1::SetDocumentRetentionRequest { attempt: None, service, collection, retention, update_mask })
             .await
     }
 

@@ -15,9 +15,6 @@ pub use meshstore_api::{
     },
 };
 
-#[doc(hidden)] // Released name.
-pub use self::ProposalPosition as Placed;
-
 use crate::{
     Client, Json, Page, PageRequest, ReadMode, Stored, Written, json, pages, transport::endpoints::Preference,
 };
@@ -131,7 +128,7 @@ impl GroupLog {
             attempt: None,
             group: self.group.clone(),
             first_index: indexes.first(),
-            last_index: indexes.end(),
+            last_index: Some(indexes.end()).filter(|end| *end != u64::MAX),
         };
         self.client.write(request).await
     }

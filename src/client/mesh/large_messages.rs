@@ -12,7 +12,9 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use meshstore_api::{
-    Error, Result, limits,
+    Error, Result,
+    error::Cause,
+    limits,
     model::{
         mesh::{Chunk, LargeContent, UploadHeader},
         session::Attempt,
@@ -197,7 +199,7 @@ impl Retryable for Upload {
 pub(crate) fn retryable_if_damaged(error: Error) -> Error {
     match error {
         Error::InvalidArgument { field, rule, .. } if field == "request" || field.starts_with("chunk.") => {
-            Error::Unavailable { reason: format!("the message was damaged in transit: {field} {rule}"), leader: None }
+            Error::unavailable(Cause::Other, format!("the message was damaged in transit: {field} {rule}"))
         }
         error => error,
     }
@@ -367,5 +369,5 @@ async fn next_frame<T>(
 }
 
 fn interrupted(reason: &str) -> Error {
-    Error::Unavailable { reason: format!("the stream of the message was interrupted: {reason}"), leader: None }
+    Error::unavailable(Cause::Other, format!("the stream of the message was interrupted: {reason}"))
 }

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use meshstore_api::{
     Error, Result,
+    error::Cause,
     model::{
         millis,
         paths::{Metric, Path, PathOptions, PathTree},
@@ -160,7 +161,12 @@ pub(super) async fn watch_graph(client: &Client, mesh_id: &str) -> Result<(Watch
     let empty = Graph { mesh_id: mesh_id.into(), ..Graph::default() };
     let graph = tokio::time::timeout(client.deadline, catch_up(&mut events, empty)).await.map_err(|_| {
         let deadline_ms = millis(client.deadline);
-        Error::DeadlineExceeded { deadline_ms, waiting_for: "the graph of the mesh".into(), may_have_applied: false }
+        Error::DeadlineExceeded {
+            cause: Cause::Other,
+            deadline_ms,
+            waiting_for: "the graph of the mesh".into(),
+            may_have_applied: false,
+        }
     })??;
     Ok((events, graph))
 }

@@ -1,10 +1,6 @@
 //! Retention of messages: how long they are kept, and how many.
 
-use meshstore_api::{
-    Result,
-    model::update_mask::UpdateMask,
-    proto::{latest, v1},
-};
+use meshstore_api::{Result, model::update_mask::UpdateMask, proto::v1};
 
 use crate::{Client, Page, PageRequest, ReadMode, Retention, Stored, Written, pages};
 
@@ -37,7 +33,7 @@ impl Retentions {
     pub async fn set_masked(&self, mailbox: Option<&str>, retention: Retention, mask: UpdateMask) -> Result<Written> {
         let mailbox = mailbox_name(mailbox);
         let retention = Some(retention.into());
-        self.client.write(latest::SetRetentionRequest { attempt: None, mailbox, retention, update_mask: mask.0 }).await
+        self.client.write(v1::SetRetentionRequest { attempt: None, mailbox, retention, update_mask: mask.0 }).await
     }
 
     /// The rule of a mailbox.

@@ -8,8 +8,6 @@ pub use meshstore_api::model::topology::{
     Selector, Spec, Status,
 };
 
-#[doc(hidden)] // Released name.
-pub use self::KeepExisting as Kept;
 use meshstore_api::{
     Result,
     model::millis,

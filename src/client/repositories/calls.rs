@@ -7,7 +7,7 @@ use meshstore_api::{
         registry::{Command, Items, Part, Question, Settings},
         update_mask::UpdateMask,
     },
-    proto::{latest, v1},
+    proto::v1,
 };
 
 use crate::Client;
@@ -40,7 +40,7 @@ impl Client {
             }
             Command::SetDefaults(defaults) => {
                 let settings_json = written(&serde_json::json!({ "defaults": defaults }))?;
-                self.execute(latest::ConfigureRegistryRequest { attempt, by, settings_json, update_mask: vec![] }).await
+                self.execute(v1::ConfigureRegistryRequest { attempt, by, settings_json, update_mask: vec![] }).await
             }
             Command::Rebuild => self.execute(v1::RebuildCatalogRequest { attempt, by }).await,
         };
@@ -50,7 +50,7 @@ impl Client {
     #[doc(hidden)] // For the CLI.
     pub async fn configure_registry_masked(&self, by: String, settings: &Settings, mask: UpdateMask) -> Result<String> {
         let settings_json = written(settings)?;
-        let request = latest::ConfigureRegistryRequest { attempt: None, by, settings_json, update_mask: mask.0 };
+        let request = v1::ConfigureRegistryRequest { attempt: None, by, settings_json, update_mask: mask.0 };
         Ok(self.execute(request).await?.item_json)
     }
 

@@ -3,7 +3,6 @@
 //! The documentation for users is that of `meshstore::contract`, in `src/exports/contract.rs`.
 //! The tests in `tests/contract/storage` check the promises of the trait on every backend.
 
-mod compat;
 mod options;
 mod remote;
 pub mod transfer;
@@ -28,8 +27,6 @@ use meshstore_api::{Error, Result};
 /// through `dyn`. It costs no further dependency, since tonic needs it anyway.
 pub use tonic::async_trait;
 
-#[doc(hidden)] // Released name.
-pub use self::TransactionStart as Begun;
 pub use self::{
     options::*,
     remote::Remote,

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use meshstore_api::{Error, Result, limits, proto::status::UNKNOWN_CALL};
+use meshstore_api::{Error, Result, error::Cause, limits};
 
 use super::{Entry, Expiring, GetManyOptions, ListOptions, Page, SetEntry, Storage, TimeToLiveOptions};
 
@@ -109,7 +109,7 @@ impl<'a> Walk<'a> {
         if self.may_expire {
             let options = TimeToLiveOptions { revision: Some(self.revision), ..self.list.namespace.as_str().into() };
             match self.storage.time_to_live(entries.iter().map(|entry| entry.key.clone()).collect(), options).await {
-                Err(error) if error.to_string().contains(UNKNOWN_CALL) => self.may_expire = false,
+                Err(error) if error.cause() == Cause::UnknownCall => self.may_expire = false,
                 result => remaining = result?,
             }
         }

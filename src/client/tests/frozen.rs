@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meshstore_api::Error;
+use meshstore_api::{Error, error::Cause};
 
 use super::{
     network::{Action, Network},
@@ -72,7 +72,7 @@ async fn the_error_names_the_failure_of_each_node() {
     let network = Network::with(3, 1);
     let client = network.client(&[1, 2, 3]).connect().await.unwrap();
     freeze(&network, [1]);
-    let refused = || Action::Fail(Error::Unavailable { reason: "no leader is known".into(), leader: None });
+    let refused = || Action::Fail(Error::unavailable(Cause::NoLeader, "no leader is known"));
     [2, 3].iter().for_each(|node| network.script(*node, std::iter::repeat_with(refused).take(1_000)));
     for error in [client.state().get("key").await.map(drop).unwrap_err(), watch(client).await.unwrap_err()] {
         let text = error.to_string();

@@ -10,6 +10,7 @@ use std::{
 
 use meshstore_api::{
     Error,
+    error::Cause,
     proto::v1::{self, lease_server::Lease, lock_server::Lock},
 };
 use tokio::time::Instant;
@@ -29,7 +30,12 @@ async fn a_failed_acquire_revokes_its_lease_before_it_returns() {
     for (action, immediate) in [
         (Action::Hang, false),
         (
-            Action::Fail(Error::DeadlineExceeded { deadline_ms: 1, waiting_for: "".into(), may_have_applied: false }),
+            Action::Fail(Error::DeadlineExceeded {
+                cause: Cause::Other,
+                deadline_ms: 1,
+                waiting_for: "".into(),
+                may_have_applied: false,
+            }),
             false,
         ),
         (Action::Fail(Error::PermissionDenied("no".into())), true),

@@ -63,29 +63,57 @@ async fn a_receive_is_released_once_unless_its_outcome_is_known() {
 }
 
 /// The mailboxes of a release without `Commit` and `Release`.
-#[tonic::async_trait]
-impl Mailbox for Node {
-    async fn send(&self, request: Request<v1::SendRequest>) -> Result<Response<v1::SendResponse>, Status> {
-        let revision = self.run_script("send", request.metadata(), request.get_ref().attempt).await?;
-        let sent = vec![v1::SentMessage { id: "sent".into(), duplicate: false }];
-        Ok(Response::new(v1::SendResponse { revision, leader_id: self.id, sent }))
-    }
+macro_rules! mailbox {
+    ($($other:ident($request:ident) -> $response:ident;)*) => {
+        #[tonic::async_trait]
+        impl Mailbox for Node {
+            async fn send(&self, request: Request<v1::SendRequest>) -> Result<Response<v1::SendResponse>, Status> {
+                let revision = self.run_script("send", request.metadata(), request.get_ref().attempt).await?;
+                let sent = vec![v1::SentMessage { id: "sent".into(), duplicate: false }];
+                Ok(Response::new(v1::SendResponse { revision, leader_id: self.id, sent }))
+            }
 
-    async fn receive(&self, request: Request<v1::ReceiveRequest>) -> Result<Response<v1::ReceiveResponse>, Status> {
-        let revision = self.run_script("receive", request.metadata(), None).await?;
-        Ok(Response::new(v1::ReceiveResponse { revision, leader_id: self.id, deliveries: Vec::new() }))
-    }
+            async fn receive(&self, request: Request<v1::ReceiveRequest>) -> Result<Response<v1::ReceiveResponse>, Status> {
+                let revision = self.run_script("receive", request.metadata(), None).await?;
+                Ok(Response::new(v1::ReceiveResponse { revision, leader_id: self.id, deliveries: Vec::new() }))
+            }
 
-    async fn commit(
-        &self,
-        request: Request<v1::CommitMailRequest>,
-    ) -> Result<Response<v1::CommitMailResponse>, Status> {
-        self.run_script("commit", request.metadata(), request.get_ref().attempt).await?;
-        Err(Status::unimplemented(""))
-    }
+            async fn commit(
+                &self,
+                request: Request<v1::CommitMailRequest>,
+            ) -> Result<Response<v1::CommitMailResponse>, Status> {
+                self.run_script("commit", request.metadata(), request.get_ref().attempt).await?;
+                Err(Status::unimplemented(""))
+            }
 
-    async fn release(&self, request: Request<v1::ReleaseClaimsRequest>) -> Result<Response<v1::WriteResponse>, Status> {
-        self.run_script("release", request.metadata(), None).await?;
-        Err(Status::unimplemented(""))
-    }
+            async fn release(&self, request: Request<v1::ReleaseClaimsRequest>) -> Result<Response<v1::WriteResponse>, Status> {
+                self.run_script("release", request.metadata(), None).await?;
+                Err(Status::unimplemented(""))
+            }
+
+            $(async fn $other(&self, _: Request<v1::$request>) -> Result<Response<v1::$response>, Status> {
+                Err(Status::unimplemented(""))
+            })*
+        }
+    };
+}
+
+mailbox! {
+    ack(AckRequest) -> AckResponse;
+    nack(NackRequest) -> WriteResponse;
+    extend(ExtendRequest) -> WriteResponse;
+    consume(ConsumeRequest) -> ConsumeResponse;
+    route(RouteMailRequest) -> RouteMailResponse;
+    request(RequestReplyRequest) -> RequestReplyResponse;
+    purge(PurgeMailboxRequest) -> PurgeMailboxResponse;
+    subscribe(SubscribeRequest) -> WriteResponse;
+    unsubscribe(UnsubscribeRequest) -> WriteResponse;
+    list_subscriptions(ListSubscriptionsRequest) -> ListSubscriptionsResponse;
+    list_dead_letters(ListDeadLettersRequest) -> ListDeadLettersResponse;
+    redrive(RedriveRequest) -> RedriveResponse;
+    configure(ConfigureMailboxRequest) -> WriteResponse;
+    show(ShowMailboxRequest) -> ShowMailboxResponse;
+    list(ListMailboxesRequest) -> ListMailboxesResponse;
+    count(CountMailboxesRequest) -> CountMailboxesResponse;
+    list_activity(ListMailboxActivityRequest) -> ListMailboxActivityResponse;
 }

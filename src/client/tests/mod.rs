@@ -10,14 +10,18 @@ mod streams;
 
 use std::time::Duration;
 
-use meshstore_api::Error;
+use meshstore_api::{Error, error::Cause};
 use network::{Action, Network};
 use tokio::time::Instant;
 
 use crate::{Client, ReadMode, mesh::large_messages};
 
 fn unavailable(leader: Option<&str>) -> Action {
-    Action::Fail(Error::Unavailable { reason: "not the leader".into(), leader: leader.map(Into::into) })
+    Action::Fail(Error::Unavailable {
+        cause: Cause::NotLeader,
+        reason: "not the leader".into(),
+        leader: leader.map(Into::into),
+    })
 }
 
 async fn put(client: &Client) -> meshstore_api::Result<u64> {
@@ -273,8 +277,12 @@ async fn a_write_fails_over_from_a_leader_that_times_out() {
     let network = Network::with(3, 1);
     let client = network.client(&[1, 2, 3]).connect().await.unwrap();
     put(&client).await.unwrap();
-    let timed_out =
-        || Error::DeadlineExceeded { deadline_ms: 1, waiting_for: "a quorum".into(), may_have_applied: true };
+    let timed_out = || Error::DeadlineExceeded {
+        cause: Cause::Other,
+        deadline_ms: 1,
+        waiting_for: "a quorum".into(),
+        may_have_applied: true,
+    };
     network.script(1, std::iter::repeat_with(|| Action::Fail(timed_out())).take(100));
     put(&client).await.unwrap();
     let attempts = network.attempts();
@@ -286,7 +294,9 @@ async fn a_write_fails_over_from_a_leader_that_times_out() {
 async fn the_retry_after_of_a_busy_node_is_respected() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
-    let busy = |retry_after_ms| Action::Fail(Error::ResourceExhausted { reason: "queue".into(), retry_after_ms });
+    let busy = |retry_after_ms| {
+        Action::Fail(Error::ResourceExhausted { cause: Cause::Overloaded, reason: "queue".into(), retry_after_ms })
+    };
     network.script(1, [busy(700)]);
     let started_at = Instant::now();
     put(&client).await.unwrap();

@@ -132,7 +132,7 @@ impl Network {
                 false => Ok(request),
             }
         };
-        let calls = Multiplex::new(BoxCloneSyncService::new(routes.clone()), drained);
+        let calls = Multiplex::scripted(BoxCloneSyncService::new(routes.clone()), drained);
         let routes = routes.add_service(CallsServer::with_interceptor(calls, counted));
         self.0.lock().unwrap().drains.insert(id, drain);
         let server = transport::Server::builder().add_routes(routes);

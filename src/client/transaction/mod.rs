@@ -7,8 +7,6 @@ mod interactive;
 mod optimistic;
 mod preconditions;
 
-#[doc(hidden)] // Released name.
-pub use self::UnmetPrecondition as Unmet;
 pub use self::{
     failed_writes::{FailedWrites, PendingWrite},
     interactive::InteractiveTransaction,

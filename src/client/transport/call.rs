@@ -17,12 +17,14 @@ use std::{error::Error as _, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use meshstore_api::{
-    Error, Result, limits,
+    Error, Result,
+    error::Cause,
+    limits,
     model::{isolation::TRANSACTION, millis, session::Attempt, trace::TraceParent},
     proto::{
         error_from_status,
         lease::{FENCE, fence_header},
-        status::{CA, ENDPOINT, UNKNOWN_CALL, is_endpoint_error},
+        status::{CA, ENDPOINT, is_endpoint_error},
     },
     telemetry,
 };
@@ -431,6 +433,7 @@ impl<'a> Call<'a> {
             false => format!("{} attempts: {}", self.attempts, self.failures),
         };
         Error::DeadlineExceeded {
+            cause: self.failures.cause(),
             deadline_ms: millis(self.budget),
             waiting_for: format!("a response to {} ({detail})", self.name),
             may_have_applied: self.may_have_applied,
@@ -459,7 +462,7 @@ pub(crate) fn with_address(error: Error, address: &str) -> Error {
 
 /// Whether a node did not know the call, because it runs an earlier release.
 pub(super) fn is_unimplemented(error: &Error) -> bool {
-    matches!(error, Error::Unavailable { reason, .. } if reason == UNKNOWN_CALL)
+    error.cause() == Cause::UnknownCall
 }
 
 fn timed_out(status: &tonic::Status) -> bool {

@@ -19,7 +19,7 @@ use std::{
     time::Duration,
 };
 
-use meshstore_api::{Error, Result, proto::v1::StatusResponse};
+use meshstore_api::{Error, Result, error::Cause, proto::v1::StatusResponse};
 use tokio::time::Instant;
 
 use super::{
@@ -171,7 +171,7 @@ impl Endpoints {
         }
         let rotation = self.round_robin.fetch_add(1, Ordering::Relaxed);
         best_endpoint(&table.all, preference, failures, rotation)
-            .ok_or_else(|| Error::Unavailable { reason: "no endpoint is known".into(), leader: None })
+            .ok_or_else(|| Error::unavailable(Cause::Unreachable, "no endpoint is known"))
     }
 
     /// Records the leader's address, as another node reported it. Returns false if it is not a usable address.

@@ -4,7 +4,7 @@
 
 use std::{fmt, sync::Arc};
 
-use meshstore_api::{Error, proto::status::is_endpoint_error};
+use meshstore_api::{Error, error::Cause, proto::status::is_endpoint_error};
 
 use super::endpoints::Endpoint;
 
@@ -74,6 +74,13 @@ impl FailedAttempts {
         })
     }
 
+    /// The cause that a node gave for its refusal, or else that of a lost connection.
+    pub(crate) fn cause(&self) -> Cause {
+        let rejections = self.addresses.iter().filter_map(|failures| failures.rejection.as_ref());
+        let disconnections = self.addresses.iter().filter_map(|failures| failures.disconnection.as_ref());
+        rejections.chain(disconnections).map(Error::cause).find(|cause| *cause != Cause::Other).unwrap_or(Cause::Other)
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.addresses.is_empty()
     }
@@ -118,7 +125,7 @@ mod tests {
     fn each_address_is_named_once_with_its_reasons() {
         let mut failed = FailedAttempts::default();
         assert!(failed.is_empty());
-        let no_leader = Error::Unavailable { reason: "no leader is known".into(), leader: None };
+        let no_leader = Error::unavailable(Cause::NoLeader, "no leader is known");
         let timed_out = Error::Unknown("it did not respond within 500 ms".into());
         failed.record("a:1", &no_leader, FailureKind::Rejected);
         failed.record("b:1", &timed_out, FailureKind::TimedOut);

@@ -7,6 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use meshstore_api::{
     Error, Result,
+    error::Cause,
     model::{
         ReadMode,
         trace::{TRACEPARENT, TRACESTATE, TraceParent},
@@ -58,7 +59,7 @@ impl Client {
         if !self.shared.credentials.is_due_to_rotation(&error, opened_at, self.deadline).await {
             return self.shared.credentials.explain(error);
         }
-        Error::Unavailable { reason: format!("the credentials were replaced during the call ({error})"), leader: None }
+        Error::unavailable(Cause::Other, format!("the credentials were replaced during the call ({error})"))
     }
 
     /// Makes an idempotent call, with retries.
@@ -186,7 +187,7 @@ impl Client {
                 return Err(Error::SessionExpired { session });
             }
         }
-        Err(Error::Unavailable { reason: "every new session expired immediately".into(), leader: None })
+        Err(Error::unavailable(Cause::Other, "every new session expired immediately"))
     }
 
     /// Records the revision of a write. If the address of the leader that applied it is not known, refreshes the list

@@ -9,10 +9,7 @@ use bytes::Bytes;
 use meshstore_api::{
     Result, limits,
     model::session::Attempt,
-    proto::{
-        latest,
-        v1::{self, cluster_client::ClusterClient, mesh_client::MeshClient},
-    },
+    proto::v1::{self, cluster_client::ClusterClient, mesh_client::MeshClient},
 };
 use prost::Message as _;
 use tonic::{Request, Streaming};
@@ -88,15 +85,15 @@ pub(crate) trait Read: Rpc {
 
 macro_rules! rpc {
     ($request:ident -> $response:ident, $method:expr) => {
-        impl Rpc for latest::$request {
-            type Response = latest::$response;
+        impl Rpc for v1::$request {
+            type Response = v1::$response;
             const METHOD: &'static Method = &$method;
 
             fn encode(self) -> EncodedRequest {
                 EncodedRequest { method: Self::METHOD, message: self.encode_to_vec().into() }
             }
 
-            fn decode(response: Bytes) -> Result<latest::$response> {
+            fn decode(response: Bytes) -> Result<v1::$response> {
                 decode(response)
             }
         }
@@ -105,8 +102,8 @@ macro_rules! rpc {
 
 macro_rules! write {
     ($request:ident -> $response:ident) => {
-        impl Write for latest::$request {
-            fn written(response: &latest::$response) -> Written {
+        impl Write for v1::$request {
+            fn written(response: &v1::$response) -> Written {
                 Written { revision: response.revision, leader_id: response.leader_id }
             }
         }
@@ -115,12 +112,12 @@ macro_rules! write {
 
 macro_rules! read {
     ($request:ident -> $response:ident) => {
-        impl Read for latest::$request {
+        impl Read for v1::$request {
             fn set_options(&mut self, options: v1::ReadOptions) {
                 self.read = Some(options);
             }
 
-            fn revision(response: &latest::$response) -> Option<u64> {
+            fn revision(response: &v1::$response) -> Option<u64> {
                 response.header.map(|header| header.revision)
             }
         }

@@ -4,6 +4,7 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use meshstore_api::{
     Error, Result,
+    error::Cause,
     model::{
         ReadMode, millis,
         watch::{Change, Start, Target, WatchMessage, WatchRequest},
@@ -155,7 +156,7 @@ impl Watch {
             failed_attempts => format!("the watch to begin ({} attempts: {failed_attempts})", self.failover.failures),
         };
         let deadline_ms = millis(budget);
-        Error::DeadlineExceeded { deadline_ms, waiting_for, may_have_applied: false }
+        Error::DeadlineExceeded { cause: Cause::Other, deadline_ms, waiting_for, may_have_applied: false }
     }
 
     /// Waits for the next event, and keeps reconnecting while the cluster is unreachable. Cancel-safe: no event is lost if the
@@ -303,7 +304,7 @@ impl Watch {
         if self.started {
             return self.reset();
         }
-        let unknown = || Error::Unavailable { reason: "no endpoint is known".into(), leader: None };
+        let unknown = || Error::unavailable(Cause::Unreachable, "no endpoint is known");
         self.fatal_error = Some(self.failover.first_compacted.take().map_or_else(unknown, |first| first.error));
     }
 
@@ -390,7 +391,7 @@ impl Watch {
             return;
         }
         if let Some(stream) = self.stream.take_if(|stream| stream.opened_at.elapsed() >= MIN_STREAM_AGE) {
-            let error = Error::Unavailable { reason: "its data is too old".into(), leader: None };
+            let error = Error::unavailable(Cause::Other, "its data is too old");
             self.failover.failed_attempts.record(&stream.endpoint.address, &error, FailureKind::Rejected);
         }
     }

@@ -42,9 +42,6 @@ use crate::{
     view::Source,
 };
 
-#[doc(hidden)] // Released name.
-pub use self::{CommittedState as Ground, StageOutcome as Taken, WriteLimits as Allowed};
-
 /// Looks up scopes; see [`CommittedState::scopes`].
 pub type Scopes<'a> = dyn Fn(&[ScopeId]) -> (u32, Vec<Option<Scope>>) + 'a;
 

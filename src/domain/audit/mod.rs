@@ -59,7 +59,7 @@ impl Write {
     #[must_use]
     pub fn audited(mut self, entry: &Entry) -> Self {
         let operations = &mut self.transaction.then;
-        operations.push(record(match self.reached.split_first() {
+        operations.push(record(match self.affected.split_first() {
             None => vec![Entry { count: count_changes(operations), ..entry.clone() }],
             Some((first, others)) => entries_per_collection(entry, first, others),
         }));

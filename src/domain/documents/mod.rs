@@ -27,7 +27,6 @@
 pub mod access;
 pub mod aggregate;
 pub mod collection;
-pub mod compat;
 mod filter;
 pub mod index;
 mod json;
@@ -57,7 +56,6 @@ use meshstore_store::codec::{self, DecodeError, Kind};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::filter::ValueFilter;
-pub use self::schema::generated::has_application_rules;
 use self::{
     json::path::{Document, Metadata},
     read::projection::Projection,

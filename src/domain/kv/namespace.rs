@@ -354,7 +354,7 @@ pub fn create(view: &View, name: &str, metadata: &str, settings: NamespaceSettin
         return Err(Error::invalid("namespace", "", "must not be empty"));
     }
     if check_name(name)? == DEFAULT_NAMESPACE || Namespace::find(view, name)?.is_some() {
-        return Err(Error::AlreadyExists { kind: kind::NAMESPACE, name: name.into() });
+        return Err(Error::already_exists(kind::NAMESPACE, name));
     }
     Ok(creation(view, name, metadata.into(), settings)?.write())
 }

@@ -145,7 +145,7 @@ fn prepare_set(view: &View, principal: &str, namespace: &Namespace, set: Expirin
     if !overwrite || condition.is_some() {
         let record = view.record(&key)?;
         if !overwrite && record.is_some() {
-            return Err(Error::AlreadyExists { kind: kind::VALUE, name: display_name(namespace.name(), &name) });
+            return Err(Error::already_exists(kind::VALUE, display_name(namespace.name(), &name)));
         }
         check_condition(namespace.name(), &name, condition, record.as_ref())?;
         prepared.guards.push(unchanged(&key, record.as_ref()));

@@ -126,7 +126,7 @@ pub fn create_for_any_time(view: &View, principal: &str, id: u64, is_explicit_id
     let key = key(id);
     if view.record(&key)?.is_some() {
         return Err(match is_explicit_id {
-            true => Error::AlreadyExists { kind: kind::LEASE, name: id.to_string() },
+            true => Error::already_exists(kind::LEASE, id.to_string()),
             false => Error::Conflict(format!("the lease {id}, which should have been new,")),
         });
     }
@@ -178,7 +178,7 @@ pub fn revoke(view: &View, id: u64) -> Result<Write> {
     let key = key(id);
     let record = view.record(&key)?.ok_or_else(|| missing(id))?;
     let guards = vec![unchanged(&key, &record)];
-    let is_large = attachments::counts_more_than(view, id, limits::LEASE_KEYS)? && large_deletion::is_supported(view)?;
+    let is_large = attachments::counts_more_than(view, id, limits::LEASE_KEYS)?;
     let raise_limits = is_large.then_some(large_deletion::RAISE_LIMITS);
     Ok(Write::guarded(guards, raise_limits.into_iter().chain([Operation::Delete { key }]).collect()))
 }

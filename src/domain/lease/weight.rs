@@ -18,35 +18,21 @@ use super::{
     attachments::{CounterUpdate, keys, set_counter, try_increment},
     check_exists, reference,
 };
-use crate::large_deletion;
 
-/// How much a lease can hold.
-struct Capacity {
-    keys: usize,
-    unit_bytes: usize,
+/// How many keys a lease can hold, and the bytes that count as one.
+const MAX_KEYS: usize = limits::ETCD_LEASE_KEYS;
+const UNIT_BYTES: usize = limits::ETCD_LEASE_UNIT_BYTES;
+
+const _: () = assert!(fits(constants::LARGE_EXPIRY_RECORDS, constants::LARGE_EXPIRY_BYTES));
+const _: () = assert!(fits(limits::LARGE_DELETION_RECORDS as usize, limits::LARGE_DELETION_BYTES as usize));
+
+/// Whether a transaction with these limits can delete a full lease.
+const fn fits(records: usize, bytes: usize) -> bool {
+    2 * MAX_KEYS + 2 <= records && 2 * MAX_KEYS * UNIT_BYTES <= bytes
 }
 
-const LARGE: Capacity = Capacity { keys: limits::ETCD_LEASE_KEYS, unit_bytes: limits::ETCD_LEASE_UNIT_BYTES };
-/// The capacity while some member of the cluster does not support [large deletions](large_deletion).
-const SMALL: Capacity = Capacity { keys: 2_000, unit_bytes: 16 << 10 };
-
-const _: () = assert!(SMALL.fits(constants::DELETES, constants::REPLACED_BYTES));
-const _: () = assert!(LARGE.fits(constants::LARGE_EXPIRY_RECORDS, constants::LARGE_EXPIRY_BYTES));
-const _: () = assert!(LARGE.fits(limits::LARGE_DELETION_RECORDS as usize, limits::LARGE_DELETION_BYTES as usize));
-
-impl Capacity {
-    fn of(view: &View) -> Result<Self> {
-        Ok(if large_deletion::is_supported(view)? { LARGE } else { SMALL })
-    }
-
-    /// Whether a transaction with these limits can delete a full lease.
-    const fn fits(&self, records: usize, bytes: usize) -> bool {
-        2 * self.keys + 2 <= records && 2 * self.keys * self.unit_bytes <= bytes
-    }
-
-    fn weight(&self, key: &Key, value: &[u8]) -> usize {
-        (key.as_bytes().len() + value.len()).div_ceil(self.unit_bytes)
-    }
+fn weight(key: &Key, value: &[u8]) -> usize {
+    (key.as_bytes().len() + value.len()).div_ceil(UNIT_BYTES)
 }
 
 /// The total weight of the attached values that are too large for the native API, and so were attached through etcd's
@@ -57,7 +43,7 @@ pub(crate) fn oversized_weight(view: &View, keys: &[Key]) -> Result<usize> {
     let largest = limits::LEASED_VALUE_BYTES + limits::KEY_BYTES;
     for key in keys.iter().filter(|key| key.scope().keyspace == keyspace::VALUES) {
         if let Some(large) = view.record(key)?.filter(|record| record.value.len() > largest) {
-            total += Capacity::of(view)?.weight(key, &large.value);
+            total += weight(key, &large.value);
         }
     }
     Ok(total)
@@ -68,26 +54,22 @@ pub(crate) fn oversized_weight(view: &View, keys: &[Key]) -> Result<usize> {
 pub(crate) fn count_by_weight(view: &View, lease: u64, writes: &[Operation]) -> Result<CounterUpdate> {
     check_exists(view, lease)?;
     let reference = reference(lease);
-    let capacity = Capacity::of(view)?;
-    let max = capacity.keys;
     let attached = writes.iter().filter_map(|operation| match operation {
-        Operation::Put { key, put } if put.references.contains(&reference) => {
-            Some((key, capacity.weight(key, &put.value)))
-        }
+        Operation::Put { key, put } if put.references.contains(&reference) => Some((key, weight(key, &put.value))),
         _ => None,
     });
     let attached: BTreeMap<&Key, usize> = attached.collect();
     let mut total = attached.values().sum();
-    if let Some(increment) = try_increment(view, lease, total, max)? {
+    if let Some(increment) = try_increment(view, lease, total, MAX_KEYS)? {
         return Ok(increment);
     }
     for key in keys(view, lease)?.iter().filter(|key| !attached.contains_key(key)) {
-        total += view.record(key)?.map_or(1, |record| capacity.weight(key, &record.value));
+        total += view.record(key)?.map_or(1, |record| weight(key, &record.value));
     }
-    if total > max {
-        let unit = capacity.unit_bytes >> 10;
+    if total > MAX_KEYS {
+        let unit = UNIT_BYTES >> 10;
         return Err(Error::Refused(format!(
-            "lease {lease:x} is full: it holds {max} keys, and a large one counts once for each {unit} KiB; take another lease"
+            "lease {lease:x} is full: it holds {MAX_KEYS} keys, and a large one counts once for each {unit} KiB; take another lease"
         )));
     }
     set_counter(view, lease, total)

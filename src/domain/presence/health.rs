@@ -26,8 +26,6 @@ use crate::{
 pub struct Observer {
     /// Milliseconds since 1970.
     pub wall_ms: u64,
-    /// Whether every join is recorded, so that a node without a record has never joined.
-    pub knows_all_joins: bool,
 }
 
 impl Observer {
@@ -62,11 +60,7 @@ impl Observer {
     fn absence(&self, view: &View, node_id: &str, address: &str) -> Result<(NodeState, u64)> {
         let Some(last) = LastPresence::read(view, node_id)?.filter(|last| last.was_at(address)) else {
             let created_at_ms = view.record(&item::key(node_id))?.map_or(0, |record| record.created_at_ms);
-            return Ok(if self.knows_all_joins {
-                (NodeState::NeverJoined, created_at_ms)
-            } else {
-                (NodeState::Absent, 0)
-            });
+            return Ok((NodeState::NeverJoined, created_at_ms));
         };
         Ok(match last.end() {
             Some(End::Left) => (NodeState::Left, last.updated_at_ms),

@@ -7,7 +7,7 @@
 use meshstore_api::{
     Result,
     model::{
-        Key, Record, ScopeId, features, keyspace,
+        Key, Record, ScopeId, keyspace,
         transaction::{Compare, Operation, Put},
     },
 };
@@ -104,7 +104,7 @@ pub(super) fn begin(node_id: &str, address: &str, process: Process) -> Operation
     put(SCOPE.key(node_id.as_bytes()), &stored)
 }
 
-/// Records a presence that began before the feature level was reached.
+/// Records a presence that has no such record, because it began under an earlier release.
 pub(super) fn adopt(view: &View, node_id: &str) -> Result<Operation> {
     Ok(begin(node_id, &address::stored(view, node_id)?.unwrap_or_default(), Process::default()))
 }
@@ -114,9 +114,7 @@ pub(super) fn adopt(view: &View, node_id: &str) -> Result<Operation> {
 pub fn revoke(view: &View, lease_id: u64) -> Result<Write> {
     let mut write = lease::revoke(view, lease_id)?;
     let references = view.record(&lease::reference(lease_id).key)?.map(|record| record.references).unwrap_or_default();
-    if let Some(node_id) = references.iter().find_map(|reference| super::node_of_key(&reference.key))
-        && view.has_reached(features::SERVICES)?
-    {
+    if let Some(node_id) = references.iter().find_map(|reference| super::node_of_key(&reference.key)) {
         let last = LastPresence::read(view, &node_id)?;
         write.guards.push(LastPresence::guard(last.as_ref(), &node_id));
         write.transaction.then.extend(last.map(|last| last.ended(End::Left)));

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use meshstore_api::{
     Error, Result, limits,
     model::{
-        Key, Record, ScopeId, features, keyspace,
+        Key, Record, ScopeId, keyspace,
         presence::{Link, Links},
         topology::{ItemKind, Node},
         transaction::{Compare, Operation},
@@ -87,31 +87,11 @@ pub(super) fn read(view: &View, node_id: &str) -> Result<Reports> {
     view.record(&key)?.map_or_else(|| Ok(Reports::default()), |record| decode(view, &key, &record))
 }
 
-/// Adds reports to those of a node.
+/// Adds reports to those of a node, and damps links that flap. `now_ms` is the current log time.
 ///
 /// Errors: `InvalidArgument`; `Fenced`; `NotFound` for the node or its presence, and if no peer is in the mesh; `Refused` if the node
 /// would have too many reports.
-pub fn report(view: &View, reporter: &Reporter, reported: &Links) -> Result<Reported> {
-    decide(view, reporter, reported, Damping::Off)
-}
-
-/// Like [`report`], and damps links that flap if the feature level allows it. `now_ms` is the current log time.
-pub fn report_damped(view: &View, reporter: &Reporter, reported: &Links, now_ms: u64) -> Result<Reported> {
-    let damping = if view.has_reached(features::SERVICES)? { Damping::On { now_ms } } else { Damping::Off };
-    decide(view, reporter, reported, damping)
-}
-
-/// Whether reports pass through flap damping.
-#[derive(Clone, Copy)]
-enum Damping {
-    Off,
-    /// `now_ms` is the current log time.
-    On {
-        now_ms: u64,
-    },
-}
-
-fn decide(view: &View, reporter: &Reporter, reported: &Links, damping: Damping) -> Result<Reported> {
+pub fn report(view: &View, reporter: &Reporter, reported: &Links, now_ms: u64) -> Result<Reported> {
     check(&reporter.node, reported)?;
     let node = reporter.check(view)?;
     if node.name != reporter.node {
@@ -132,13 +112,11 @@ fn decide(view: &View, reporter: &Reporter, reported: &Links, damping: Damping) 
     }
     let stored = read(view, &node.id)?;
     let mut write = Write::guarded(vec![super::guard(&node.id, presence.token)], Vec::new());
-    if let Damping::On { now_ms } = damping {
-        let mut flaps = Flaps::read(view, &node.id)?;
-        for (peer, link) in &mut known {
-            *link = flaps.filter(peer, stored.links.get(peer), *link, now_ms);
-        }
-        flaps.add_to(&mut write, &node.id);
+    let mut flaps = Flaps::read(view, &node.id)?;
+    for (peer, link) in &mut known {
+        *link = flaps.filter(peer, stored.links.get(peer), *link, now_ms);
     }
+    flaps.add_to(&mut write, &node.id);
     stored.update(view, &mut write, &node, known)?;
     Ok(Reported { write: Some(write).filter(|write| !write.transaction.then.is_empty()), unknown_peers })
 }

@@ -30,7 +30,7 @@ use meshstore_api::{
     error::Fault,
     limits,
     model::{
-        Key, Record, Reference, ReferenceMode, ScopeId, features, kind,
+        Key, Record, Reference, ReferenceMode, ScopeId, kind,
         mesh::Stored,
         presence::{self, Observation, PresenceInfo},
         topology::{ItemKind, Node},
@@ -216,14 +216,11 @@ fn replace(view: &View, node: &Stored<Node>, request: &Join, joiner: Joiner<'_>)
         write = write.with(state);
     }
     write.transaction.then.extend(records);
-    let mut scopes = vec![links::SCOPE];
-    if view.has_reached(features::SERVICES)? {
-        write.transaction.then.push(last_presence::begin(&node.id, &request.node, process));
-        scopes.extend([damping::SCOPE, engine::SCOPE]);
-    }
+    write.transaction.then.push(last_presence::begin(&node.id, &request.node, process));
+    let scopes = [links::SCOPE, damping::SCOPE, engine::SCOPE];
     // These come last: by now presence and state reference the new lease, and are not deleted with the old one.
     if let Some(earlier) = earlier {
-        for key in scopes.into_iter().map(|scope| scope.key(node.id.as_bytes())) {
+        for key in scopes.map(|scope| scope.key(node.id.as_bytes())) {
             if write.written_keys().all(|written| *written != key) {
                 write.transaction.then.push(Operation::Delete { key });
             }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use meshstore_api::{
     Result, limits,
     model::{
-        ScopeId, features,
+        ScopeId,
         keyspace::{self, INDEX_MESSAGE_PARKED, INDEX_MESSAGE_ROUTED},
         presence::{Link, Links},
         topology::Item,
@@ -82,7 +82,7 @@ impl Upkeep {
     /// The tasks for presence and mail.
     pub fn of_meshes() -> Self {
         Self::new(vec![
-            task(&[PRESENCES, last_presence::SCOPE], &[item::SCOPE, features::SCOPE], record_presences),
+            task(&[PRESENCES, last_presence::SCOPE], &[item::SCOPE], record_presences),
             task(&[engine::SCOPE], &[item::SCOPE, PRESENCES], assume_links),
             task(&[PARKED], &meshes::SCOPES, unpark),
             task(&[ROUTED], &[PRESENCES], recall),
@@ -146,9 +146,6 @@ impl Sweep for Upkeep {
 /// Reconciles the last presences with the nodes and their presences.
 fn record_presences(view: &View, _: &Meshes) -> Result<Write> {
     let mut write = Write::default();
-    if !view.has_reached(features::SERVICES)? {
-        return Ok(write);
-    }
     let mut unrecorded = BTreeSet::new();
     for_each_record(view, PRESENCES, |key, _| {
         unrecorded.insert(item::id_of(key));

@@ -148,7 +148,7 @@ pub(super) fn write_version(
     };
     let id = version_id(&contract.id, &contract.version);
     if work.get::<ContractVersion>(Repository::Versions, &id)?.is_some() {
-        return Err(Error::AlreadyExists { kind: kind::CONTRACT_VERSION, name: id });
+        return Err(Error::already_exists(kind::CONTRACT_VERSION, id));
     }
     work.put_first(Repository::Versions, &id, None, &version)?;
     write(work, contract, old_entries)
@@ -180,7 +180,7 @@ pub(super) fn write(work: &mut UnitOfWork<'_>, contract: &Contract, old_entries:
         let name = format!(
             "{other}, which is also named {contract_name:?}: names are unique, unless the registry's settings say otherwise"
         );
-        return Err(Error::AlreadyExists { kind: kind::CONTRACT, name });
+        return Err(Error::already_exists(kind::CONTRACT, name));
     }
     work.put_first(Repository::Contracts, &contract.id, name, contract)?;
     catalog::update_entries(work, contract, old_entries).map(drop)
@@ -205,9 +205,7 @@ pub fn push_version(view: &View, stamp: &Stamp, contract: &Odcs, options: &Push)
         let pushed = match work.get::<Contract>(Repository::Contracts, contract.id())? {
             None if options.mode == PushMode::Update => Err(missing(Repository::Contracts, contract.id())),
             None => create(work, stamp, contract, options),
-            Some(_) if options.mode == PushMode::Create => {
-                Err(Error::AlreadyExists { kind: kind::CONTRACT, name: contract.id().into() })
-            }
+            Some(_) if options.mode == PushMode::Create => Err(Error::already_exists(kind::CONTRACT, contract.id())),
             Some(before) => update(work, stamp, before, &contract.document, options),
         };
         Ok(Pushed { findings, ..pushed? })

@@ -74,7 +74,7 @@ pub(super) fn next_version(
     check_version(version)?;
     if version == before {
         let name = format!("{}, with other content: raise the version", version_id(id, version));
-        return Err(Error::AlreadyExists { kind: kind::CONTRACT_VERSION, name });
+        return Err(Error::already_exists(kind::CONTRACT_VERSION, name));
     }
     match bump_between(before, version) {
         None => Err(Error::invalid(

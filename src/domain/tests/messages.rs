@@ -520,8 +520,7 @@ fn remaining_mail_gets_its_list_entries_in_the_second_pass() {
     let mut store = Store::default();
     fill(&mut store, "t", [2]);
     let mail = [3, 1].map(|timestamp| message(&timestamp.to_string(), "t", timestamp).into());
-    let mut outbox = Outbox::of_send(mail.into(), 1, 1).unwrap();
-    outbox.set_mail_level();
+    let outbox = Outbox::of_send(mail.into(), 1, 1).unwrap();
     let (sending, _) = outbox.write(&view(&store)).unwrap();
     write(&mut store, sending).unwrap();
 

@@ -65,7 +65,7 @@ impl Lab {
 
     fn report(&self, link: Link) -> Write {
         let reporter = Reporter { node: "a".into(), token: 0 };
-        links::report(&self.view(), &reporter, &[("b".into(), link)].into()).unwrap().write.unwrap()
+        links::report(&self.view(), &reporter, &[("b".into(), link)].into(), 0).unwrap().write.unwrap()
     }
 
     fn rename(&self) -> Write {
@@ -133,12 +133,10 @@ fn the_head_keeps_its_old_format_until_a_change_passes_a_pending_one() {
     let mut lab = Lab::new();
     let head = key(0x15, b"head");
     let first = lab.apply("m", &["a"], Cause::ApplyUnconfirmed(1_000));
-    assert!(!topology::passes_pending_change(&first));
     lab.commit(first);
     assert_eq!(lab.stored(&head), b"\x33\x01\x01\x01\x03ada\xfb\xe8\x03");
 
     let second = lab.apply("other", &["c"], Cause::ApplyUnconfirmed(1_001));
-    assert!(topology::passes_pending_change(&second));
     lab.commit(second);
     assert_eq!(lab.stored(&head), b"\x5c\x01\x02\x02\0\x01\x03ada\xfb\xe8\x03\0\x01\x02\x03ada\xfb\xe9\x03");
     assert!(lab.store.exists(&key(0x15, b"pending")) && lab.store.exists(&key(0x15, b"pending/1")));

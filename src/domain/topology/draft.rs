@@ -14,8 +14,7 @@ use meshstore_api::{
     error::Fault,
     limits,
     model::{
-        Key, ScopeId, features,
-        key::unescape,
+        Key, ScopeId,
         keyspace::{self, INDEX_NODE_MESH, INDEX_NODE_REGION, INDEX_ROUTE_SOURCE, INDEX_ROUTE_TARGET},
         topology::{Cause, Edit, Item, ItemKind, Mesh, Node, Note, Pending, Region, Route},
         transaction::{Compare, Operation, Put},
@@ -141,27 +140,6 @@ fn put_head(waiting: &[Waiting]) -> Operation {
         _ => codec::encode(Kind::PendingChanges, &waiting),
     };
     Operation::Put { key: head_key(), put: Put::value(value) }
-}
-
-/// Whether a change is made while another continues waiting for its confirmation. All members must then have the feature level
-/// `ENGINES`: an older release could not read the head.
-pub fn passes_pending_change(change: &Write) -> bool {
-    let writes_list = |operation: &Operation| matches!(operation, Operation::Put { key, put } if *key == head_key() && is_list(&put.value));
-    change.transaction.then.iter().any(writes_list)
-}
-
-/// The feature level that all members must have before a change is proposed, if it needs one.
-pub fn required_level(change: &Write) -> Option<u32> {
-    let has_qualified_address = |operation: &Operation| {
-        let Operation::Put { put, .. } = operation else { return false };
-        let key_in = |index, unique| put.entries.iter().find(|entry| entry.scope == index && entry.unique == unique);
-        let name = key_in(INDEX_NODE_MESH, false).and_then(|entry| unescape(&entry.key)).map(|(_, name)| name);
-        name.is_some() && name != key_in(keyspace::UNIQUE_NODE_NAME, true).map(|entry| entry.key.as_ref())
-    };
-    if change.transaction.then.iter().any(has_qualified_address) {
-        return Some(features::MAIL);
-    }
-    passes_pending_change(change).then_some(features::ENGINES)
 }
 
 /// Reports a stored record that cannot be valid.
@@ -502,7 +480,7 @@ impl<'v> Draft<'v> {
             waiting.push(change);
         }
         operations.extend(history::entries(&note, &cause, edits));
-        if addresses.values().any(|node| node.before != node.after) && self.view.has_reached(features::MAIL)? {
+        if addresses.values().any(|node| node.before != node.after) {
             operations.extend(mail_moves::record(addresses.values(), &cause));
         }
         operations.push(put_head(&waiting));

@@ -23,7 +23,7 @@ pub(crate) mod mail_moves;
 pub mod read;
 
 pub use apply::apply;
-pub use draft::{Draft, passes_pending_change, required_level};
+pub use draft::Draft;
 pub(crate) use draft::{ENGINES, PRESENCES};
 use meshstore_api::{Result, limits, model::topology::Note};
 

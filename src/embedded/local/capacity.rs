@@ -2,7 +2,9 @@
 //! here and checked before they are proposed.
 
 use meshstore_api::{
-    Error, Result, limits,
+    Error, Result,
+    error::Cause,
+    limits,
     model::{
         Key, ReadMode, keyspace,
         transaction::{Operation, Transaction},
@@ -51,7 +53,11 @@ impl Local {
         if created > deleted && self.count_values() + created - deleted > *max_values {
             let reason =
                 format!("the store has a capacity of {max_values} values; delete some, or open it with a greater one");
-            return Err(Error::ResourceExhausted { reason, retry_after_ms: limits::DEADLINE_MAX_MS });
+            return Err(Error::ResourceExhausted {
+                cause: Cause::Quota,
+                reason,
+                retry_after_ms: limits::DEADLINE_MAX_MS,
+            });
         }
         Ok(Some(guard))
     }

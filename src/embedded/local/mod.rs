@@ -37,7 +37,7 @@ use std::{
 use bytes::Bytes;
 use meshstore_api::{
     Error, Result,
-    error::Fault,
+    error::{Cause, Fault},
     model::{
         Outcome, ReadMode, ReadStamp, ScopeId,
         proposal::{Action, Call, Guards, Proposal},
@@ -51,7 +51,7 @@ use meshstore_core::{
 };
 use meshstore_node::{IdGenerator, PagedViews, Request, check_size};
 use meshstore_platform::Clock;
-use meshstore_server::execution::{Core, transactions::TransactionHost};
+use meshstore_server::execution::{Core, Proposed, transactions::TransactionHost};
 use tokio::time::Instant;
 
 pub use self::writer::{Handle, start};
@@ -185,7 +185,11 @@ impl Local {
     fn snapshot_error(&self, fault: Fault) -> Error {
         match fault.is_damage() {
             true => record_fault(&self.first_fault, fault),
-            false => Error::ResourceExhausted { reason: fault.to_string(), retry_after_ms: RETRY_AFTER_MS },
+            false => Error::ResourceExhausted {
+                cause: Cause::DiskFull,
+                reason: fault.to_string(),
+                retry_after_ms: RETRY_AFTER_MS,
+            },
         }
     }
 
@@ -214,6 +218,7 @@ impl Local {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) => Err(Error::Unknown("the store stopped before it responded".into())),
             Err(_) => Err(Error::DeadlineExceeded {
+                cause: Cause::Other,
                 deadline_ms: u64::try_from(budget.as_millis()).unwrap_or(u64::MAX),
                 waiting_for: "the write to reach the disk".into(),
                 may_have_applied: true,
@@ -232,16 +237,16 @@ fn record_fault(first_fault: &OnceLock<Fault>, fault: Fault) -> Error {
 }
 
 fn stopped(fault: &Fault) -> Error {
-    Error::Unavailable { reason: format!("the store has stopped: {fault}"), leader: None }
+    Error::unavailable(Cause::Stopping, format!("the store has stopped: {fault}"))
 }
 
 fn closed() -> Error {
-    Error::Unavailable { reason: "the store is closed".into(), leader: None }
+    Error::unavailable(Cause::Stopping, "the store is closed")
 }
 
 fn revision_not_reached(revision: u64, newest: u64) -> Error {
     let reason = format!("this store is at revision {newest} and has not reached {revision} yet");
-    Error::Unavailable { reason, leader: None }
+    Error::unavailable(Cause::Other, reason)
 }
 
 fn lock(open: &OpenSnapshots) -> MutexGuard<'_, BTreeMap<u64, Vec<Weak<Snapshot>>>> {
@@ -310,7 +315,7 @@ impl Stamps for Local {
 }
 
 impl Core for Local {
-    fn at_hand(&self) -> Result<View> {
+    fn local_view(&self) -> Result<View> {
         self.view(None)
     }
 
@@ -343,13 +348,15 @@ impl Core for Local {
         }
     }
 
-    async fn propose(&self, request: Request, deadline: Instant) -> Result<Outcome> {
-        let Request { principal, attempt, guards, transaction, permit: _ } = request;
+    async fn propose(&self, request: Request, deadline: Instant) -> Result<Proposed> {
+        // A store in the process has no permissions, no terms, and no retries whose result would have to be kept.
+        let Request { principal, attempt, guards, transaction, .. } = request;
         check_size(&transaction)?;
         let _turn = self.check_capacity(&transaction, deadline).await?;
-        // A store in the process has no permissions, so `permit` need not become a guard.
         let action = Action::Transact(transaction);
-        self.submit(Proposal { principal, call: attempt.map(Call::from), guards, action }, deadline).await
+        self.submit(Proposal { principal, call: attempt.map(Call::from), guards, action }, deadline)
+            .await
+            .map(Proposed::from)
     }
 
     async fn refuse(&self, principal: String, attempt: Attempt, reason: String, deadline: Instant) -> Result<Outcome> {
@@ -368,16 +375,6 @@ impl Core for Local {
     /// Whether the store still works.
     fn is_healthy(&self) -> bool {
         self.check_running().is_ok()
-    }
-
-    /// Feature levels concern the members of a cluster. Here only this binary reads the data, and a file that a newer version
-    /// wrote is refused when it is opened.
-    async fn checks_index_ranges(&self, _deadline: Instant) -> bool {
-        true
-    }
-
-    async fn require(&self, _level: u32, _deadline: Instant) -> Result<()> {
-        Ok(())
     }
 
     fn scope_turn(&self) -> Option<&tokio::sync::Mutex<()>> {

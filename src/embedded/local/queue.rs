@@ -7,7 +7,9 @@ use std::{
 };
 
 use meshstore_api::{
-    Error, Result, limits,
+    Error, Result,
+    error::Cause,
+    limits,
     model::{Outcome, proposal::Proposal},
 };
 use meshstore_node::check_encoded;
@@ -69,7 +71,7 @@ impl Queue {
                 limits::QUEUED_PROPOSALS,
                 limits::QUEUED_BYTES >> 20
             );
-            return Err(Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS });
+            return Err(Error::ResourceExhausted { cause: Cause::Overloaded, reason, retry_after_ms: RETRY_AFTER_MS });
         }
         state.bytes += bytes;
         state.pending.push_back(QueuedProposal { proposal, reply, bytes });

@@ -9,7 +9,11 @@ use std::{
     time::Duration,
 };
 
-use meshstore_api::{Error, error::Fault, model::proposal::Batch};
+use meshstore_api::{
+    Error,
+    error::{Cause, Fault},
+    model::proposal::Batch,
+};
 use meshstore_core::{Applied, Change, Meta, State};
 use meshstore_domain::{documents, kv};
 use meshstore_platform::Environment;
@@ -159,7 +163,11 @@ fn write(local: &Local, keeper: &mut impl Keeper, batch: Vec<QueuedProposal>) ->
             };
             *state = State::from_meta(meta);
             drop(state);
-            let error = Error::ResourceExhausted { reason: fault.to_string(), retry_after_ms: RETRY_AFTER_MS };
+            let error = Error::ResourceExhausted {
+                cause: Cause::DiskFull,
+                reason: fault.to_string(),
+                retry_after_ms: RETRY_AFTER_MS,
+            };
             for reply in replies {
                 let _ = reply.send(Err(error.clone()));
             }

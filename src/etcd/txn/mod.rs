@@ -257,7 +257,7 @@ impl Evaluator<'_> {
         })?;
         // Each key may have attributes, which are deleted with it.
         let is_large = self.deleted_keys > DELETES / 2 || self.deleted_bytes > REPLACED_BYTES / 2;
-        if is_large && large_deletion::is_supported(self.keys.view)? {
+        if is_large {
             self.operations.push(large_deletion::RAISE_LIMITS);
         }
         let scope = self.namespace.scope();

@@ -71,8 +71,6 @@ pub enum Formed {
 
 /// The pause before peers are polled again, while a node waits for them to start or to respond as expected.
 pub const PAUSE: Duration = Duration::from_millis(500);
-/// The text between the node's id and the reason in the message of a node that is waiting to start.
-pub const WAITING: &str = " is waiting for ";
 /// Time limit of one `Identify` or `Adopt` call.
 const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 /// The reason for waiting is logged when it changes, and again after this time.
@@ -467,7 +465,7 @@ impl WaitLogger {
     pub(crate) fn log(&mut self, message: fmt::Arguments<'_>) {
         let message = message.to_string();
         if let Some(WaitReport { node, waiting }) = &self.report {
-            waiting.send_replace(Some(format!("node {node}{WAITING}{message}")));
+            waiting.send_replace(Some(format!("node {node} is waiting for {message}")));
         }
         let now = Instant::now();
         let should_log =

@@ -256,7 +256,7 @@ mod tests {
     #[tokio::test]
     async fn a_new_node_retries_until_it_is_admitted() {
         let new = NewNode::node(9);
-        let later = Err(Error::Unavailable { reason: "an election".into(), leader: None });
+        let later = Err(Error::unavailable(meshstore_api::error::Cause::NoLeader, "an election"));
         // Responses are returned in reverse order.
         let member = member(2, Some(CLUSTER), vec![Ok(Joined::Cluster(CLUSTER)), later]).await;
         assert_eq!(new.join(&[&member]).await.unwrap(), Formed::Adopted { cluster: CLUSTER });

@@ -18,7 +18,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-pub use bootstrap::{Address, Formed, PAUSE, WAITING, check_membership, form_cluster, identify, lost_log};
+pub use bootstrap::{Address, Formed, PAUSE, check_membership, form_cluster, identify, lost_log};
 pub(super) use bootstrap::{WaitLogger, identify_with_report};
 pub use join::{Joining, join_cluster};
 use meshstore_api::error::Fault;
@@ -40,9 +40,6 @@ use tokio::sync::watch;
 
 use self::member_levels::MemberLevels;
 use crate::RESERVE_FILE;
-
-#[doc(hidden)] // Released name.
-pub use self::LockedDirectory as Held;
 
 /// The layout of data directories that this binary writes, and the newest that it reads.
 pub const FORMAT: u32 = 1;

@@ -6,7 +6,7 @@
 
 use futures_util::future::BoxFuture;
 use meshstore_api::{
-    error::{Error, Result},
+    error::{Cause, Error, Result},
     proto::{
         error_from_status,
         v1::{AdoptRequest, peer_client::PeerClient},
@@ -112,7 +112,7 @@ impl Node {
             )
         };
         let response = self.identify_at(address).await;
-        let unavailable = |problem| Error::Unavailable { reason: describe_unreachable(problem), leader: None };
+        let unavailable = |problem| Error::unavailable(Cause::Other, describe_unreachable(problem));
         let (identity, _) = response.map_err(unavailable)?;
         check_identity(&identity, node, member.directory)
             .map_err(|problem| Error::Refused(describe_unreachable(problem)))?;
@@ -192,9 +192,9 @@ fn validate(newcomer: Newcomer) -> Result<Newcomer> {
 
 fn unavailable(node: u64, problem: &str) -> Error {
     let reason = format!("node {node} could not be notified that it was added: {problem}");
-    Error::Unavailable { reason, leader: None }
+    Error::unavailable(Cause::Other, reason)
 }
 
 fn no_cluster() -> Error {
-    Error::Unavailable { reason: "this node belongs to no cluster yet".into(), leader: None }
+    Error::unavailable(Cause::Starting, "this node belongs to no cluster yet")
 }

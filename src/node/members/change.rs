@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use meshstore_api::error::{Error, Result};
+use meshstore_api::error::{Cause, Error, Result};
 use meshstore_platform::config::Address;
 use meshstore_raft::{
     consensus::{Leadership, members::Members},
@@ -203,7 +203,7 @@ impl Node {
                 Leadership::Unknown => "an election may be under way".into(),
             };
             let reason = format!("node {to} did not become leader in time; {current_leader}");
-            Err(Error::Unavailable { reason, leader: None })
+            Err(Error::unavailable(Cause::Other, reason))
         })
         .await
     }
@@ -233,6 +233,7 @@ impl Node {
             Ok(Ok(done)) => done,
             Ok(Err(_)) => Err(Error::Unknown("the node stopped before it responded".into())),
             Err(_) => Err(Error::DeadlineExceeded {
+                cause: Cause::Other,
                 deadline_ms: u64::try_from(budget.as_millis()).unwrap_or(u64::MAX),
                 waiting_for: "the change of the membership to be committed".into(),
                 may_have_applied: true,
@@ -264,8 +265,8 @@ impl Node {
         if !members.joint {
             return Ok(members);
         }
-        let reason = "an earlier change of the membership is being finished".into();
-        Err(Error::Unavailable { reason, leader: None })
+        let reason = "an earlier change of the membership is being finished";
+        Err(Error::unavailable(Cause::Other, reason))
     }
 
     /// Writes a member's target state, unless its record already has it.
@@ -326,7 +327,7 @@ impl Node {
             Some(_) => format!("node {own} is leader, and transfers leadership before it is removed"),
             None => format!("node {own} is leader, and no other voter responds that is up to date and could take over"),
         };
-        Error::Unavailable { reason, leader }
+        Error::Unavailable { cause: Cause::NotLeader, reason, leader }
     }
 
     /// Each member's match index, and the last index of this node's log.

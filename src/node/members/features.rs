@@ -20,12 +20,10 @@ use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
 
 use futures_util::future::BoxFuture;
 use meshstore_api::{
-    error::{Error, Fault, Result},
+    error::{Cause, Error, Fault, Result},
     model::{
         Key, Record,
-        features::{
-            describe_level, {self},
-        },
+        features::{self, describe_level},
         keyspace,
         transaction::{Compare, Relation, ScopeField},
     },
@@ -204,7 +202,7 @@ impl Node {
                 let reason = format!(
                     "cannot tell whether every member supports feature level {level} ({description}): {silent}"
                 );
-                Err(Error::Unavailable { reason, leader: None })
+                Err(Error::unavailable(Cause::Other, reason))
             }
         }
     }
@@ -263,8 +261,8 @@ impl Node {
             let reached = LevelRecord { by_version: env!("CARGO_PKG_VERSION").into() };
             let value = codec::encode(Kind::FeatureLevel, &reached);
             if self.put_if(unchanged, features::key(level), value, NODE_PRINCIPAL.into()).await?.is_none() {
-                let reason = "the members of the cluster have just changed".into();
-                return Err(Error::Unavailable { reason, leader: None });
+                let reason = "the members of the cluster have just changed";
+                return Err(Error::unavailable(Cause::Other, reason));
             }
             tracing::info!(level, brought = describe_level(level), "every member supports a new feature level");
             Ok(())

@@ -38,7 +38,7 @@ pub(super) use features::{check_known_features, supported_level};
 use futures_util::future::join_all;
 pub use list::{ListedMember, MemberList, RemovedMember};
 use meshstore_api::{
-    error::{Error, Result},
+    error::{Cause, Error, Result},
     model::{
         Key, Outcome,
         proposal::{Action, Guards, Proposal},
@@ -97,15 +97,18 @@ impl Node {
     /// Checks that this node is an up-to-date leader. Errors: `Unavailable` unless this node leads and has applied the
     /// first entry of its term: only then does the state have everything that earlier leaders decided.
     pub fn check_leads(&self) -> Result<()> {
-        let not_leading = |reason: &str, leader| Error::Unavailable { reason: reason.into(), leader };
+        let not_leading = |cause, reason: &str, leader| Error::Unavailable { cause, reason: reason.into(), leader };
         match self.leadership() {
             Leadership::Me { term } if term == self.shared.machine.progress().borrow().position.term => Ok(()),
-            Leadership::Me { .. } => Err(not_leading("this node has only just become leader", None)),
+            Leadership::Me { .. } => Err(not_leading(Cause::NoLeader, "this node has only just become leader", None)),
             Leadership::Other { member, .. } => Err(not_leading(
+                Cause::NotLeader,
                 "this node is not the leader",
                 Some(member.client_address).filter(|text| !text.is_empty()),
             )),
-            Leadership::Unknown => Err(not_leading("no leader is known; an election may be under way", None)),
+            Leadership::Unknown => {
+                Err(not_leading(Cause::NoLeader, "no leader is known; an election may be under way", None))
+            }
         }
     }
 
@@ -114,7 +117,7 @@ impl Node {
         let change_lock = Arc::clone(&self.shared.membership.change_lock).lock_owned();
         let busy = "another change of the membership is under way";
         let locked = tokio::time::timeout_at(deadline, change_lock).await;
-        locked.map_err(|_| Error::Unavailable { reason: busy.into(), leader: None })
+        locked.map_err(|_| Error::unavailable(Cause::Other, busy))
     }
 
     /// Takes the lock for membership changes if it is free.
@@ -148,7 +151,7 @@ impl Node {
         let put = Operation::Put { key, put: Put::value(value) };
         let action = Action::Transact(Transaction::blind(vec![put]));
         let proposal = Proposal { principal: by, call: None, guards, action };
-        match self.shared.propose_without_space_check(proposal, Instant::now() + INTERNAL_TIMEOUT).await? {
+        match self.shared.submit(&proposal, None, None, None, Instant::now() + INTERNAL_TIMEOUT).await?.outcome {
             Outcome::Applied { revision, .. } => Ok(Some(revision)),
             Outcome::Raced => Ok(None),
             other => Err(Error::Unexpected(format!("{other:?}"))),

@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join;
-use meshstore_api::error::{Error, Result};
+use meshstore_api::error::{Cause, Error, Result};
 use meshstore_raft::{
     consensus::{Leadership, members::Members},
     network::member_addresses::{Moved, process_at},
@@ -87,7 +87,7 @@ impl Node {
                  {needed} are needed to record the new one; if no other process runs with its data directory, run: {}",
                 update_command(node, &moved.peer_address, &moved.client_address)
             );
-            return Err(Error::Unavailable { reason, leader: None });
+            return Err(Error::unavailable(Cause::Other, reason));
         }
         tracing::info!(node, ?before, now = ?moved, "a member has moved");
         self.replace_address(node, &members, moved).await

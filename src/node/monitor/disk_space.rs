@@ -25,7 +25,7 @@ use std::{
 };
 
 use meshstore_api::{
-    error::{Error, Fault, Result},
+    error::{Cause, Error, Fault, Result},
     model::proposal::{Action, Proposal},
 };
 use meshstore_platform::{Disk, Step, Worker, disk::reserve::Reserve};
@@ -309,11 +309,15 @@ impl Shared {
         let status = self.consensus.status().unwrap_or_default();
         if transfer_target(&status, self.node_id, space.level(), &space.others()).is_some() {
             let reason = format!("{reason}, and transfers leadership; try another node");
-            return Err(Error::Unavailable { reason, leader: None });
+            return Err(Error::unavailable(Cause::Other, reason));
         }
         let consequence =
             if full { "no writes are accepted" } else { "deletes are accepted, but no writes that grow the data" };
-        Err(Error::ResourceExhausted { reason: format!("{reason}: {consequence}"), retry_after_ms: RETRY_AFTER_MS })
+        Err(Error::ResourceExhausted {
+            cause: Cause::DiskFull,
+            reason: format!("{reason}: {consequence}"),
+            retry_after_ms: RETRY_AFTER_MS,
+        })
     }
 }
 

@@ -14,7 +14,7 @@ use std::{
 };
 
 use meshstore_api::{
-    error::{Error, Fault, Result},
+    error::{Cause, Error, Fault, Result},
     model::{
         Outcome,
         proposal::Action,
@@ -197,7 +197,7 @@ impl Shared {
     pub(crate) fn check_state(&self) -> Result<()> {
         match &*self.machine.checks().diverged().borrow() {
             None => Ok(()),
-            Some(found) => Err(Error::Unavailable { reason: describe(self.node_id, found), leader: None }),
+            Some(found) => Err(Error::unavailable(Cause::Other, describe(self.node_id, found))),
         }
     }
 }

@@ -14,7 +14,7 @@ use std::{
 
 use bytes::Bytes;
 use meshstore_api::{
-    error::{Error, Fault, Result},
+    error::{Cause, Error, Fault, Result},
     model::{ReadMode, ReadStamp, ScopeId},
 };
 use meshstore_core::{
@@ -29,7 +29,7 @@ use meshstore_raft::{monitor::stall::STALL_TIME, state_machine::Progress};
 use meshstore_store::ViewError;
 use tokio::time::Instant;
 
-use crate::{INTERNAL_TIMEOUT, Node, lifecycle::fault::Faults, monitor::spans, stopping};
+use crate::{INTERNAL_TIMEOUT, Node, lifecycle::fault::Faults, monitor::spans};
 
 /// How often a node that is waiting to serve reads retries, if nothing wakes it earlier.
 const READ_RETRY: Duration = Duration::from_millis(50);
@@ -99,7 +99,7 @@ impl Node {
         while !is_enough(&progress.borrow_and_update()) {
             let until = deadline.at.min(Instant::now() + STALL_TIME);
             match tokio::time::timeout_at(until, progress.changed()).await {
-                Ok(changed) => changed.map_err(|_| stopping())?,
+                Ok(changed) => changed.map_err(|_| Error::stopping())?,
                 Err(_) if until == deadline.at => {
                     return Err(deadline.exceeded("this node to apply the writes that the read must show"));
                 }
@@ -107,11 +107,14 @@ impl Node {
                 Err(_) if Duration::from_millis(self.age_ms()) < STALL_TIME => {}
                 Err(_) if self.leads().is_some() => {}
                 Err(_) => {
-                    return Err(unavailable(&format!(
-                        "node {} is behind, and has applied nothing for {} s; try another node",
-                        self.id(),
-                        STALL_TIME.as_secs()
-                    )));
+                    return Err(Error::unavailable(
+                        Cause::Other,
+                        format!(
+                            "node {} is behind, and has applied nothing for {} s; try another node",
+                            self.id(),
+                            STALL_TIME.as_secs()
+                        ),
+                    ));
                 }
             }
         }
@@ -207,7 +210,7 @@ impl Node {
         while self.read(ReadMode::Linearizable, None, Instant::now() + INTERNAL_TIMEOUT).await.is_err() {
             self.shared.check_running()?;
             let changed = tokio::time::timeout(READ_RETRY, self.shared.consensus.changed(&mut watch)).await;
-            changed.unwrap_or(Ok(())).map_err(|_| stopping())?;
+            changed.unwrap_or(Ok(())).map_err(|_| Error::stopping())?;
         }
         Ok(())
     }
@@ -248,10 +251,6 @@ impl Node {
     }
 }
 
-pub(crate) fn unavailable(reason: &str) -> Error {
-    Error::Unavailable { reason: reason.into(), leader: None }
-}
-
 /// The deadline of a call.
 #[derive(Clone, Copy)]
 pub(crate) struct Deadline {
@@ -267,6 +266,7 @@ impl Deadline {
 
     fn exceeded(self, waiting_for: &str) -> Error {
         Error::DeadlineExceeded {
+            cause: Cause::Other,
             deadline_ms: u64::try_from(self.budget.as_millis()).unwrap_or(u64::MAX),
             waiting_for: waiting_for.into(),
             may_have_applied: false,
@@ -308,7 +308,7 @@ impl Source for NodeView {
 
     fn fault(&self, fault: Fault) -> Error {
         self.faults.report(fault);
-        unavailable("the node is stopping")
+        Error::stopping()
     }
 
     fn check(&self) -> Result<()> {
@@ -344,7 +344,7 @@ impl Source for EmptySource {
 
     fn fault(&self, fault: Fault) -> Error {
         self.0.report(fault);
-        unavailable("the node is stopping")
+        Error::stopping()
     }
 }
 
@@ -354,7 +354,7 @@ pub(crate) fn view_error(error: ViewError, faults: &Faults) -> Error {
         ViewError::TooOld { revision, oldest } => Error::ViewTooOld { revision, oldest },
         ViewError::Fault(fault) => {
             faults.report(fault);
-            unavailable("the node is stopping")
+            Error::stopping()
         }
     }
 }

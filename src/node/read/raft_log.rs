@@ -4,16 +4,14 @@ use meshstore_api::{
     error::{Error, Fault, Result},
     limits,
     model::{
-        Outcome,
         consensus_log::{Indexes, ProposalPosition, RaftEntry, RaftPart, RaftPayload},
         kind,
         proposal::{Call, Proposal},
     },
 };
 use meshstore_store::ViewError;
-use tokio::time::Instant;
 
-use crate::{Node, Request, read, write::proposer::Receipt};
+use crate::{Node, read};
 
 /// How many entries are read at once in a search.
 const SEARCH_BATCH: u64 = 256;
@@ -47,21 +45,11 @@ impl Node {
         Ok(RaftPart { first_index, committed_index, entries })
     }
 
-    /// Proposes as [`Node::propose`] does, and says where in the log it landed.
+    /// The position of the first attempt of a call that is in the log, which is the one that was executed.
     ///
-    /// Errors: as for [`Node::propose`]; `Unexpected` if it was made by an earlier attempt and has been purged since.
-    pub async fn propose_placed(&self, request: Request, deadline: Instant) -> Result<(Outcome, ProposalPosition)> {
-        let retried_call = request.attempt.filter(|attempt| attempt.attempt > 1).map(Call::from);
-        let Receipt { outcome, location } = self.propose_for_receipt(request, None, None, deadline).await?;
-        match retried_call {
-            // Only the log knows which attempt was executed: the first one that is in it.
-            Some(call) => Ok((outcome, self.find_call(call, location.position.index).await?)),
-            None => Ok((outcome, location)),
-        }
-    }
-
-    /// The position of a call's first attempt in the log, up to `last_index`.
-    async fn find_call(&self, call: Call, last_index: u64) -> Result<ProposalPosition> {
+    /// Errors: `Unexpected` if it has been purged.
+    pub async fn find_call(&self, call: Call) -> Result<ProposalPosition> {
+        let last_index = self.shared.machine.progress().borrow().position.index;
         let mut first = self.shared.log.first_index();
         while first <= last_index {
             let indexes = Indexes { first, last: (first + SEARCH_BATCH).min(last_index) };

@@ -16,7 +16,7 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
-use meshstore_api::error::Result;
+use meshstore_api::error::{Cause, Error, Result};
 use meshstore_platform::sabotage::Bug;
 use meshstore_raft::{
     consensus::{Consensus, Leadership},
@@ -27,7 +27,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::{confirm::QuorumCheck, leader_lease::LeaseReads, unavailable};
+use super::{confirm::QuorumCheck, leader_lease::LeaseReads};
 use crate::monitor::metrics::Measures;
 
 /// How long a round waits for more reads at most.
@@ -100,7 +100,7 @@ impl ReadIndex {
         let enough = {
             let mut waiting = self.waiting();
             if waiting.closed {
-                return Err(unavailable("the node is stopping"));
+                return Err(Error::stopping());
             }
             waiting.reads.push(sender);
             waiting.reads.len() >= waiting.batch_target
@@ -108,7 +108,7 @@ impl ReadIndex {
         if enough {
             self.wake.notify_one();
         }
-        receiver.await.unwrap_or_else(|_| Err(unavailable("the node is stopping")))
+        receiver.await.unwrap_or_else(|_| Err(Error::stopping()))
     }
 
     /// Begins a round for a single read, if nobody else waits or is expected, and no round is in flight.
@@ -184,7 +184,7 @@ impl Rounds {
         let began = Instant::now();
         let round = tokio::time::timeout(self.timeout, self.index()).await;
         self.measures.read_index.note(began.elapsed());
-        round.unwrap_or_else(|_| Err(unavailable("no quorum confirmed the leader in time")))
+        round.unwrap_or_else(|_| Err(Error::unavailable(Cause::NoQuorum, "no quorum confirmed the leader in time")))
     }
 
     async fn index(&self) -> Result<u64> {
@@ -195,7 +195,9 @@ impl Rounds {
                 None => self.consensus.read_index().await,
             },
             Leadership::Other { id, member } => self.leader_client.read_index(id, member).await,
-            Leadership::Unknown => Err(unavailable("no leader is known; an election may be under way")),
+            Leadership::Unknown => {
+                Err(Error::unavailable(Cause::NoLeader, "no leader is known; an election may be under way"))
+            }
         }
     }
 }

@@ -13,6 +13,3 @@ pub use meshstore_core::epoch::revision_at;
 pub use rehearse::rehearse;
 pub use restore::{NewCluster, NewEpoch, Restored, apply, restore};
 pub use survey::{Survey, Survivor, survey};
-
-#[doc(hidden)] // Released name.
-pub use self::NewCluster as Made;

@@ -33,7 +33,7 @@ use std::{
 };
 
 use meshstore_api::{
-    error::{Error, Result},
+    error::{Cause, Error, Result},
     limits,
     model::{Key, Position, ScopeId},
 };
@@ -178,7 +178,7 @@ impl Hub {
         };
         if active >= limits::WATCHES {
             let reason = format!("this node serves {} watches, which is the limit", limits::WATCHES);
-            return Err(Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS });
+            return Err(Error::ResourceExhausted { cause: Cause::Overloaded, reason, retry_after_ms: RETRY_AFTER_MS });
         }
         watcher.check_open().map(|()| watcher)
     }
@@ -191,7 +191,7 @@ impl Hub {
     /// Errors: `Unavailable` if the node is stopping.
     pub fn check_open(&self) -> Result<()> {
         match self.closed.load(SeqCst) {
-            true => Err(Error::Unavailable { reason: "the node is stopping".into(), leader: None }),
+            true => Err(Error::stopping()),
             false => Ok(()),
         }
     }

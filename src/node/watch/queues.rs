@@ -37,8 +37,6 @@ pub struct Queues {
     by_name: Mutex<HashMap<Vec<u8>, Arc<Queue>>>,
     /// When this node last took over from another leader.
     took_over_at: Mutex<Option<Instant>>,
-    /// Held by the call that is backfilling old records into queues, so that only one runs at a time.
-    pub backfill: tokio::sync::Mutex<()>,
 }
 
 /// One queue.

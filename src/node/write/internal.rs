@@ -6,7 +6,7 @@
 
 use futures_util::future::BoxFuture;
 use meshstore_api::{
-    error::{Error, Result},
+    error::{Cause, Error, Result},
     model::{Outcome, transaction::Transaction},
 };
 use meshstore_raft::{consensus::Leadership, peer::ProposalSink};
@@ -25,7 +25,7 @@ impl Node {
                 let timeout = deadline.saturating_duration_since(Instant::now());
                 self.shared.network.write(id, &member, &transaction, timeout).await
             }
-            Leadership::Unknown => Err(Error::Unavailable { reason: "no leader is known".into(), leader: None }),
+            Leadership::Unknown => Err(Error::unavailable(Cause::NoLeader, "no leader is known")),
         }
     }
 
@@ -33,7 +33,7 @@ impl Node {
         match self.propose(Request::own(vec![], transaction), deadline).await? {
             Outcome::Applied { .. } | Outcome::AppliedEarlier { .. } => Ok(()),
             Outcome::Refused { refusal, .. } => Err(Error::Refused(refusal.to_string())),
-            outcome => Err(Error::Unavailable { reason: format!("{outcome:?}"), leader: None }),
+            outcome => Err(Error::unavailable(Cause::Other, format!("{outcome:?}"))),
         }
     }
 }

@@ -15,7 +15,7 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use meshstore_api::{
-    error::{Error, Result},
+    error::{Cause, Error, Result},
     limits,
     model::{Outcome, Position, consensus_log::ProposalPosition, proposal::Proposal},
 };
@@ -69,9 +69,11 @@ struct Lane {
 
 /// The outcome of a proposal, and its position in the log.
 #[derive(Clone, Debug)]
-pub(crate) struct Receipt {
-    pub(crate) outcome: Outcome,
-    pub(crate) location: ProposalPosition,
+pub struct Receipt {
+    /// What apply made of the proposal.
+    pub outcome: Outcome,
+    /// Where this attempt is in the log. The outcome may be that of an earlier one.
+    pub location: ProposalPosition,
 }
 
 /// An encoded proposal.
@@ -195,6 +197,7 @@ impl Proposer {
         });
         let outcome = outcome.await.unwrap_or_else(|_| {
             Err(Error::DeadlineExceeded {
+                cause: Cause::Other,
                 deadline_ms: u64::try_from(budget.as_millis()).unwrap_or(u64::MAX),
                 waiting_for: "the write to be acknowledged by a quorum".into(),
                 may_have_applied: true,
@@ -231,9 +234,7 @@ impl Lane {
         let (reply, receiver) = oneshot::channel();
         self.queue.try_send(QueuedProposal { encoded, reply, hold }).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => queue_full(format!("{} writes", limits::QUEUED_PROPOSALS)),
-            mpsc::error::TrySendError::Closed(_) => {
-                Error::Unavailable { reason: "the node is stopping".into(), leader: None }
-            }
+            mpsc::error::TrySendError::Closed(_) => Error::stopping(),
         })?;
         receiver.await.unwrap_or_else(|_| Err(Error::Unknown("the node stopped before it responded".into())))
     }
@@ -241,7 +242,7 @@ impl Lane {
 
 fn queue_full(limit: String) -> Error {
     let reason = format!("{limit} are waiting for the log, which is the limit");
-    Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS }
+    Error::ResourceExhausted { cause: Cause::Overloaded, reason, retry_after_ms: RETRY_AFTER_MS }
 }
 
 impl Packer {
@@ -356,7 +357,7 @@ impl Appender {
             Leadership::Me { term }
                 if proposals.clone().any(|proposal| proposal.term.is_some_and(|own| own != term)) =>
             {
-                Err(Error::Unavailable { reason: "the leader changed while the write waited".into(), leader: None })
+                Err(Error::unavailable(Cause::NotLeader, "the leader changed while the write waited"))
             }
             Leadership::Me { term } => {
                 self.measures.entries.fetch_add(1, Relaxed);
@@ -410,11 +411,11 @@ pub fn check_encoded(bytes: usize) -> Result<()> {
 }
 
 fn not_leading(leader: Option<String>) -> Error {
-    let reason = match leader {
-        Some(_) => "this node is not the leader",
-        None => "no leader is known; an election may be under way",
+    let (cause, reason) = match leader {
+        Some(_) => (Cause::NotLeader, "this node is not the leader"),
+        None => (Cause::NoLeader, "no leader is known; an election may be under way"),
     };
-    Error::Unavailable { reason: reason.into(), leader }
+    Error::Unavailable { cause, reason: reason.into(), leader }
 }
 
 /// Makes a sealed batch of proposals that are encoded already. The codec encodes a struct or a vector as its parts one after

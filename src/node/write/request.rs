@@ -10,6 +10,7 @@ use meshstore_api::{
         transaction::{Compare, Transaction},
     },
 };
+use meshstore_core::results::CallResult;
 
 /// The permission check for a caller with restricted rights.
 pub trait Permit: Debug + Send + Sync {
@@ -31,12 +32,21 @@ pub struct Request {
     pub transaction: Transaction,
     /// The permission that it needs; `None` if it needs none.
     pub permit: Option<Arc<dyn Permit>>,
+    /// If this node leads in another term than this, the request is refused with `Unavailable`.
+    pub term: Option<u64>,
+    /// What the session keeps for retries of the call, in addition to the outcome.
+    pub result: Option<CallResult>,
 }
 
 impl Request {
+    /// A request without session, permission, term or result, guarded by these compares.
+    pub fn new(principal: String, compares: Vec<Compare>, transaction: Transaction) -> Self {
+        let guards = Guards { compares, ..Guards::default() };
+        Self { principal, attempt: None, guards, transaction, permit: None, term: None, result: None }
+    }
+
     /// A request of the node itself, guarded by these compares.
     pub fn own(compares: Vec<Compare>, transaction: Transaction) -> Self {
-        let guards = Guards { compares, ..Guards::default() };
-        Self { principal: crate::NODE_PRINCIPAL.into(), attempt: None, guards, transaction, permit: None }
+        Self::new(crate::NODE_PRINCIPAL.into(), compares, transaction)
     }
 }

@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use meshstore_api::{
     Error, Result, limits,
     model::{
-        Outcome, features,
+        Outcome,
+        session::Attempt,
         transaction::{Operation, Transaction},
     },
 };
@@ -22,38 +23,23 @@ use crate::{INTERNAL_TIMEOUT, Node, Request};
 const SWEEP_INTERVAL_MS: u64 = 1_000;
 
 impl Node {
-    /// Whether proposals may carry a [`CallResult`]. A new cluster reaches the feature level for that here. An upgraded one waits
-    /// for the operator, since the level rules out a downgrade.
-    #[doc(hidden)]
-    pub async fn keeps_results(&self, deadline: Instant) -> bool {
-        self.reach_unless_upgraded(features::RESULTS, deadline).await
-    }
-
-    /// Like [`Node::propose_in`], and the session of the call keeps its result. Requires [`Node::keeps_results`].
-    ///
-    /// Errors: as for [`Node::propose`]; `ResourceExhausted` also while too many results are kept.
-    #[doc(hidden)]
-    pub async fn propose_with_result(
+    /// The result that the session of a call keeps. Errors: `ResourceExhausted` while too many results are kept.
+    pub(crate) fn keepable_result(
         &self,
-        term: Option<u64>,
-        request: Request,
-        result: &CallResult,
-        deadline: Instant,
-    ) -> Result<Outcome> {
+        attempt: Option<Attempt>,
+        result: Option<CallResult>,
+    ) -> Result<Option<CallResult>> {
+        let Some((attempt, result)) = attempt.zip(result) else { return Ok(None) };
         let stored_bytes = self.shared.stored_result_bytes.load(Relaxed);
-        if stored_bytes >= limits::RESULTS_SOFT_BYTES
-            && let Some(attempt) = request.attempt
-        {
+        if stored_bytes >= limits::RESULTS_SOFT_BYTES {
             let space = Space { stored_bytes, soft_limit: limits::RESULTS_SOFT_BYTES, limit: limits::RESULTS_BYTES };
             space.check(&self.local_view()?, &attempt.into())?;
         }
         // A larger result does not fit into a response either.
-        let result = Some(result).filter(|result| result.found.len() <= limits::ANSWER_BYTES);
-        self.propose_for_receipt(request, result, term, deadline).await.map(|receipt| receipt.outcome)
+        Ok(Some(result).filter(|result| result.found.len() <= limits::ANSWER_BYTES))
     }
 
     /// Deletes forgotten results, as long as this node runs and whenever it leads.
-    #[doc(hidden)]
     pub fn spawn_result_sweep(&self) {
         self.spawn_sweep("deletion of confirmed results", ResultSweep(self.clone()));
     }

@@ -6,9 +6,6 @@ use std::{io, path::Path, sync::Arc};
 use super::{Disk, File, OpenMode};
 use crate::encryption::Keyring;
 
-#[doc(hidden)] // Released name.
-pub use self::ReadOnlyDisk as Untouched;
-
 /// A disk that forwards reads and silently drops all writes.
 pub struct ReadOnlyDisk(pub Arc<dyn Disk>);
 

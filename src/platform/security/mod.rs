@@ -63,9 +63,6 @@ use crate::{
     net::{Certified, Proof},
 };
 
-#[doc(hidden)] // Released name.
-pub use self::caller_kind as decide;
-
 /// The security state of a node with TLS.
 pub struct Security {
     files: Tls,

@@ -11,7 +11,7 @@ use std::{path::Path, sync::Arc};
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use http::header::{ACCEPT, CONTENT_TYPE};
-use meshstore_api::error::{Error, Fault, Result};
+use meshstore_api::error::{Cause, Error, Fault, Result};
 use reqwest::{RequestBuilder, Url};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use serde::Deserialize;
@@ -233,7 +233,7 @@ fn sha256(text: &str) -> String {
 }
 
 fn unavailable(reason: String) -> Error {
-    Error::Unavailable { reason, leader: None }
+    Error::unavailable(Cause::Other, reason)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::BoxFuture;
-use meshstore_api::error::{Error, Fault, Result};
+use meshstore_api::error::{Cause, Error, Fault, Result};
 use openraft::{
     ChangeMembers,
     errors::{ChangeMembershipError, ClientWriteError, Fatal, RaftError},
@@ -114,7 +114,7 @@ impl Consensus {
 
 /// Translates openraft's error for a membership change.
 fn change_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Error {
-    let unavailable = |reason: String| Error::Unavailable { reason, leader: None };
+    let unavailable = |reason: String| Error::unavailable(Cause::Other, reason);
     match error {
         RaftError::Fatal(Fatal::Stopped) => Error::Unknown("the node stopped before it responded".into()),
         RaftError::Fatal(fatal) => Error::Unknown(format!("the node is stopping: {fatal}")),

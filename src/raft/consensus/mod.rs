@@ -19,7 +19,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use meshstore_api::{
-    error::{Error, Fault},
+    error::{Cause, Error, Fault},
     model::Outcome,
 };
 use meshstore_platform::sabotage::Bug;
@@ -31,7 +31,7 @@ use openraft::{
 };
 use tokio::sync::watch;
 
-use self::{quorum_wait::NO_QUORUM, runtime::MIN_RPC_TIMEOUT, vote_hold::VoteHold};
+use self::{runtime::MIN_RPC_TIMEOUT, vote_hold::VoteHold};
 use crate::{
     log::adapter::LogStore,
     monitor::{
@@ -269,7 +269,6 @@ impl Consensus {
     /// Returns the ReadIndex: an index that covers everything any node had applied before the call. Only a leader can
     /// provide it, after a round trip to a quorum.
     pub async fn read_index(&self) -> Result<u64, Error> {
-        let unavailable = |reason: String| Error::Unavailable { reason, leader: None };
         // The previous heartbeat may still be in flight, and the next is sent only after its response.
         let margin = self.quorum_distance().map_or(MIN_RPC_TIMEOUT, |distance| distance * 2);
         let lease = Duration::from_millis(self.raft.config().election_timeout_max);
@@ -280,9 +279,11 @@ impl Consensus {
                 Err(not_leader_error(Some(&forward)))
             }
             Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
-                Err(unavailable("the leader cannot reach a quorum".into()))
+                Err(Error::unavailable(Cause::NoQuorum, "the leader cannot reach a quorum"))
             }
-            Err(RaftError::Fatal(fatal)) => Err(unavailable(format!("the node is stopping: {fatal}"))),
+            Err(RaftError::Fatal(fatal)) => {
+                Err(Error::unavailable(Cause::Stopping, format!("the node is stopping: {fatal}")))
+            }
         }
     }
 
@@ -509,8 +510,11 @@ impl LeadershipWatch {
 pub(crate) fn not_leader_error(forward: Option<&ForwardToLeader<TypeConfig>>) -> Error {
     let leader = forward.and_then(|forward| forward.leader_node.as_ref()).map(|member| member.client_address.clone());
     let lacks_quorum = forward.is_some_and(|forward| forward.reason == ForwardReason::LeaseExpired);
-    let reason = if lacks_quorum { NO_QUORUM } else { "this node is not the leader" };
-    Error::Unavailable { reason: reason.into(), leader }
+    let (cause, reason) = match lacks_quorum {
+        true => (Cause::NoQuorum, "this node is leader, but no quorum responds to it in time"),
+        false => (Cause::NotLeader, "this node is not the leader"),
+    };
+    Error::Unavailable { cause, reason: reason.into(), leader }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use meshstore_api::error::Error;
+use meshstore_api::error::{Cause, Error};
 use openraft::{
     RaftMetrics, ServerState,
     async_runtime::{Instant as _, watch::WatchReceiver},
@@ -16,14 +16,12 @@ use tokio::time::{Instant, timeout_at};
 use super::Consensus;
 use crate::types::TypeConfig;
 
-/// The reason given for a write that openraft refuses because no quorum responds. Such a write is certainly not in the log.
-pub(crate) const NO_QUORUM: &str = "this node is leader, but no quorum responds to it in time";
 /// Writes wait until the quorum has been silent for this multiple of the maximum election timeout.
 const MAX_SILENT_TIMEOUTS: u32 = 4;
 
 /// Whether a write was refused only because the quorum is silent.
 pub fn is_no_quorum(error: &Error) -> bool {
-    matches!(error, Error::Unavailable { reason, .. } if reason == NO_QUORUM)
+    error.cause() == Cause::NoQuorum
 }
 
 impl Consensus {

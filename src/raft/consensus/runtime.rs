@@ -5,9 +5,6 @@ use std::{cell::Cell, future::Future, io, time::Duration};
 use openraft_rt::{AsyncRuntime, OptionalSend, deterministic_rng::DeterministicRng, task_local::TaskLocalFuture};
 use openraft_rt_tokio::TokioRuntime;
 
-#[doc(hidden)] // Released name.
-pub use self::MIN_RPC_TIMEOUT as PATIENCE;
-
 /// The shortest time that a node waits for a peer's response. openraft suggests the heartbeat interval, but that
 /// determines how soon a failed node is detected, and is unrelated to network latency. Also, a lost connection has to
 /// be reopened first, which takes three or four round trips with TLS.

@@ -11,9 +11,6 @@ use crate::{
     types::{NodeId, StoredMembers, StoredVote},
 };
 
-#[doc(hidden)] // Released name.
-pub use self::open_read_only as look;
-
 /// Opens the log in a directory for reading. The files stay as they are: a torn end is ignored, not truncated.
 ///
 /// Errors: damage, with file and offset.

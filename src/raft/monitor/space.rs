@@ -16,9 +16,6 @@ use meshstore_platform::Clock;
 
 use crate::types::NodeId;
 
-#[doc(hidden)] // Released name.
-pub use self::DiskUsage as Room;
-
 /// Older reports are ignored.
 const MAX_REPORT_AGE: Duration = Duration::from_secs(3);
 

@@ -27,8 +27,5 @@ pub use identity::Identity;
 pub use link::Link;
 pub use peers::{Lane, Peers};
 
-#[doc(hidden)] // Released name.
-pub use self::ConfirmStreams as Follows;
-
 #[cfg(test)]
 mod tests;

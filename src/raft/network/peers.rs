@@ -38,9 +38,6 @@ use crate::{
     types::{Member, NodeId},
 };
 
-#[doc(hidden)] // Released name.
-pub use self::status_text as said;
-
 /// A connection is replaced when this many calls in a row have failed on it, over at least this time.
 const MAX_FAILED_CALLS: u32 = 3;
 const MAX_FAILING_TIME: Duration = Duration::from_secs(5);

@@ -5,7 +5,7 @@
 use std::{fmt, time::Duration};
 
 use meshstore_api::{
-    error::{Error, Result},
+    error::{Cause, Error, Result},
     model::transaction::Transaction,
     proto::v1::{FollowsRequest, Frame, ReadIndexRequest, StateHashRequest},
 };
@@ -87,12 +87,14 @@ impl Peers {
     ///
     /// Errors: `Unavailable`, if it does not respond in time or is not the leader.
     pub async fn read_index(&self, leader: NodeId, member: &Member, timeout: Duration) -> Result<u64> {
-        let unavailable = |error: &dyn fmt::Display| Error::Unavailable {
-            reason: format!(
-                "node {leader}, the last known leader, did not confirm the read ({error}); if it is down, reads resume once a \
+        let unavailable = |error: &dyn fmt::Display| {
+            Error::unavailable(
+                Cause::Unreachable,
+                format!(
+                    "node {leader}, the last known leader, did not confirm the read ({error}); if it is down, reads resume once a \
                  quorum has elected another"
-            ),
-            leader: None,
+                ),
+            )
         };
         let mut client = self.client(leader, member, Lane::Liveness).map_err(|error| unavailable(&error))?;
         let call = self.next_call();

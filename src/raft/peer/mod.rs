@@ -49,11 +49,6 @@ use crate::{
     wire::{self, Append, Appended, Installed, SnapshotMeta, Transfer, Transferred, VoteRequest, VoteResponse},
 };
 
-#[doc(hidden)] // Released name.
-pub use self::{
-    NodeInfo as Standing, ProposalSink as Scribe, SnapshotProvider as SnapshotStock, SnapshotResult as Stocked,
-};
-
 /// How many snapshots may be sent concurrently to peers that fetch one.
 const MAX_CONCURRENT_FETCHES: usize = 2;
 

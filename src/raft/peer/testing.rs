@@ -12,7 +12,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use meshstore_api::{
-    error::{Error, Fault},
+    error::{Cause, Error, Fault},
     model::transaction::Transaction,
 };
 use meshstore_platform::net::{Net, RealNet, incoming};
@@ -203,14 +203,14 @@ impl Admission for FakeStanding {
     fn join(&self, newcomer: Newcomer) -> BoxFuture<'_, Result<Joined, Error>> {
         self.newcomers.lock().unwrap().push(newcomer);
         let response = self.joins.lock().unwrap().pop();
-        let later = || Err(Error::Unavailable { reason: "not now".into(), leader: None });
+        let later = || Err(Error::unavailable(Cause::Other, "not now"));
         Box::pin(async move { response.unwrap_or_else(later) })
     }
 }
 
 impl ProposalSink for FakeStanding {
     fn write(&self, _: Transaction) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(async { Err(Error::Unavailable { reason: "not the leader".into(), leader: None }) })
+        Box::pin(async { Err(Error::unavailable(Cause::NotLeader, "not the leader")) })
     }
 }
 
@@ -232,7 +232,7 @@ impl ReadIndexSource for FakeStanding {
     fn read_index(&self) -> BoxFuture<'_, Result<u64, Error>> {
         Box::pin(async {
             match self.index.load(Ordering::SeqCst) {
-                0 => Err(Error::Unavailable { reason: "not the leader".into(), leader: None }),
+                0 => Err(Error::unavailable(Cause::NotLeader, "not the leader")),
                 index => Ok(index),
             }
         })

@@ -14,7 +14,7 @@ use std::{
 use bytes::Bytes;
 use meshstore_api::{
     Error,
-    error::Fault,
+    error::{Cause, Fault},
     model::{insight::Archive, json},
 };
 use meshstore_platform::{Disk, Environment, config::Config};
@@ -160,7 +160,7 @@ impl Archives {
 
 /// The error if the location cannot be read.
 fn unavailable(fault: &Fault) -> Error {
-    Error::Unavailable { reason: format!("the archives cannot be read: {fault}"), leader: None }
+    Error::unavailable(Cause::Other, format!("the archives cannot be read: {fault}"))
 }
 
 /// Compresses these lines into an archive file, and encrypts it if there are recipients.
@@ -209,9 +209,6 @@ impl ReadOnly for InMemory {
         Ok(self.0.len() as u64)
     }
 }
-
-#[doc(hidden)] // Released name.
-pub use self::Series as Of;
 
 #[cfg(test)]
 mod tests {

@@ -37,14 +37,3 @@ pub use self::{
     source::{BackupSource, OnProgress, find, find_of_cluster, is_directory, open},
     upload::upload,
 };
-
-#[doc(hidden)] // Released name.
-pub use self::BackupSource as Named;
-#[doc(hidden)] // Released name.
-pub use self::DocumentExpiry as Retirement;
-#[doc(hidden)] // Released name.
-pub use self::Location as Place;
-#[doc(hidden)] // Released name.
-pub use self::OnProgress as Told;
-#[doc(hidden)] // Released name.
-pub use crate::compat::backup::*;

@@ -19,7 +19,7 @@ use futures_util::TryStreamExt as _;
 use meshstore_api::{
     Error, Result,
     error::Fault,
-    model::{Outcome, ReadMode, features},
+    model::{Outcome, ReadMode},
     proto::v1::RunningBackup,
 };
 use meshstore_domain::{
@@ -181,7 +181,6 @@ impl Schedule {
         let ledger =
             Ledger { every_ms: self.every_ms(), ..Ledger::read(&view)?.unwrap_or_else(|| self.empty_ledger(node)) };
         let Some(due) = ledger.due(now_ms, self.config.trial_every) else { return Ok(()) };
-        node.require(features::BACKUPS, Instant::now() + PROPOSAL_TIMEOUT).await?;
         let Some(claim) = backups::claim(&view, node.id())? else { return Ok(()) };
         let Some(token) = propose(node, claim).await? else { return Ok(()) };
         let work = async {

@@ -6,7 +6,7 @@
 use std::{convert::Infallible, future::pending, time::Duration};
 
 use http::{Request, Response};
-use meshstore_api::Error;
+use meshstore_api::{Error, error::Cause};
 use meshstore_platform::Environment;
 use tokio::sync::watch;
 use tonic::{Status, body::Body};
@@ -36,7 +36,7 @@ pub(crate) async fn refuse_calls(
     let Ok(socket) = environment.net.listen(address).await else { return pending().await };
     let unavailable = move || {
         let reason = waiting.borrow().clone().unwrap_or_else(|| "the node is starting".into());
-        Status::from(Error::Unavailable { reason, leader: None })
+        Status::from(Error::unavailable(Cause::Starting, reason))
     };
     let grpc_status = unavailable.clone();
     let refuse =

@@ -25,10 +25,10 @@ use std::{
 
 use meshstore_api::{
     Error, Result,
+    error::Cause,
     model::{
         ReadMode,
         audit::{Entry, Outcome, Reads, Rules},
-        features,
     },
     redact,
 };
@@ -54,8 +54,6 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How long a stopping node tries to write its queued entries.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often the leader tries to have all members agree on the feature level of the trail.
-const LEVEL_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The operation name of entries that stand for several operations.
 const LEFT_OUT: &str = "left-out";
 
@@ -117,8 +115,6 @@ struct Shared {
     batch_full: Notify,
     /// How many entries have been written since the start.
     written_count: watch::Sender<u64>,
-    /// When the members were last asked whether they support the feature level of the trail.
-    last_level_check: Mutex<Option<Instant>>,
     /// The number of this node's next batch. Locked while batches are proposed.
     numbering: tokio::sync::Mutex<Option<BatchNumber>>,
 }
@@ -210,62 +206,16 @@ impl Trail {
             not_empty: Notify::new(),
             batch_full: Notify::new(),
             written_count: watch::Sender::new(0),
-            last_level_check: Mutex::default(),
             numbering: tokio::sync::Mutex::default(),
         }))
     }
 
     /// Begins the audit entry of a call; `None` if the call is not audited. `changes`: whether the call may change something.
-    ///
-    /// Errors: if `changes` is set, those of a read and of querying the members' feature levels.
-    pub async fn begin_entry(
-        &self,
-        node: &Node,
-        changes: bool,
-        entry: impl FnOnce() -> Entry,
-        deadline: Instant,
-    ) -> Result<Option<PendingEntry>> {
+    pub fn begin_entry(&self, changes: bool, entry: impl FnOnce() -> Entry) -> Option<PendingEntry> {
         let Rules { on, reads, .. } = self.0.rules;
-        if !on || !changes && reads == Reads::Off {
-            return Ok(None);
-        }
-        let has_trail =
-            node.has_reached(features::AUDIT) || changes && self.raise_feature_level(node, deadline).await?;
+        let is_audited = on && (changes || reads != Reads::Off);
         let state = || EntryState { entry: entry(), written: AtomicBool::new(false), trail: self.clone() };
-        Ok(has_trail.then(|| PendingEntry(Arc::new(state()))))
-    }
-
-    /// Tries to raise the cluster to the feature level of the trail, and returns whether it is reached. While a cluster is being
-    /// upgraded it works without a trail.
-    async fn raise_feature_level(&self, node: &Node, deadline: Instant) -> Result<bool> {
-        if node.leads().is_none() {
-            return Ok(false);
-        }
-        // A new leader may not have applied yet what the members have agreed on.
-        node.read(ReadMode::Linearizable, None, deadline).await?;
-        if node.has_reached(features::AUDIT) {
-            return Ok(true);
-        }
-        // In a cluster that has no collections yet, the first collection should be audited from the start, unless a
-        // member is too old. So in that case the members are queried every time, and a failure is returned.
-        let is_new_cluster = !node.has_reached(features::DOCUMENTS);
-        {
-            let mut last_level_check = lock(&self.0.last_level_check);
-            if !is_new_cluster
-                && last_level_check.is_some_and(|last_level_check| last_level_check.elapsed() < LEVEL_CHECK_INTERVAL)
-            {
-                return Ok(false);
-            }
-            *last_level_check = Some(Instant::now());
-        }
-        match node.require(features::AUDIT, deadline).await {
-            Ok(()) => Ok(true),
-            Err(error) if is_new_cluster && !matches!(error, Error::Refused(_)) => Err(error),
-            Err(error) => {
-                tracing::warn!(%error, "the audit trail is not recording yet");
-                Ok(false)
-            }
-        }
+        is_audited.then(|| PendingEntry(Arc::new(state())))
     }
 
     /// Completes the audit entry of a call. If the response may only be sent once the entry is written, waits for that.
@@ -293,9 +243,11 @@ impl Trail {
         if !succeeded || self.0.rules.reads != Reads::Sync {
             return Ok(());
         }
-        let unwritten = || Error::Unavailable {
-            reason: "the read could not be recorded in the audit trail, so its result is withheld".into(),
-            leader: None,
+        let unwritten = || {
+            Error::unavailable(
+                Cause::Other,
+                "the read could not be recorded in the audit trail, so its result is withheld",
+            )
         };
         let mut written_count = self.0.written_count.subscribe();
         let number = number.ok_or_else(unwritten)?;
@@ -303,8 +255,7 @@ impl Trail {
         written.map_err(|_| unwritten())?.map(drop).map_err(|_| unwritten())
     }
 
-    /// Queues an entry that belongs to no call. It waits in the queue until the cluster has the feature level of the
-    /// trail.
+    /// Queues an entry that belongs to no call.
     pub(crate) fn add(&self, entry: Entry) {
         if self.0.rules.on {
             self.enqueue(entry);
@@ -340,11 +291,6 @@ impl Trail {
     pub async fn run(self, node: Node) {
         loop {
             self.wait_for_batch().await;
-            if !node.has_reached(features::AUDIT) {
-                // There is no notification for a new feature level, and `wait_for_batch` may return immediately.
-                tokio::time::sleep(RETRY_PAUSE).await;
-                continue;
-            }
             let mut numbering = self.0.numbering.lock().await;
             lock(&self.0.queue).add_summaries(node.id(), node.wall_ms(), false);
             self.write_batch(&node, &mut numbering).await;
@@ -379,7 +325,7 @@ impl Trail {
     async fn flush(&self, node: &Node) {
         let mut numbering = self.0.numbering.lock().await;
         lock(&self.0.queue).add_summaries(node.id(), node.wall_ms(), true);
-        while self.queued() > 0 && node.has_reached(features::AUDIT) {
+        while self.queued() > 0 {
             self.write_batch(node, &mut numbering).await;
         }
     }

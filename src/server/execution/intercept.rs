@@ -4,11 +4,11 @@ use meshstore_api::{
     Result,
     model::{Outcome, ReadMode, ReadStamp, ScopeId, session::Attempt},
 };
-use meshstore_core::{View, results::CallResult, scope::Account};
+use meshstore_core::{View, scope::Account};
 use meshstore_node::Request;
 use tokio::time::Instant;
 
-use super::{Core, audit::PendingEntry};
+use super::{Core, Proposed, audit::PendingEntry};
 
 /// Hooks around the reads and proposals of a store.
 pub(crate) trait Interceptor: Send + Sync {
@@ -22,7 +22,7 @@ pub(crate) trait Interceptor: Send + Sync {
         async { Ok(()) }
     }
 
-    /// Runs before [`Core::propose_in`], when the change is decided.
+    /// Runs before [`Core::propose`], when the change is decided.
     fn before_propose(&self) {}
 }
 
@@ -39,12 +39,12 @@ impl<C, I> Intercepted<C, I> {
 }
 
 impl<C: Core, I: Interceptor> Core for Intercepted<C, I> {
-    fn at_hand(&self) -> Result<View> {
-        self.core.at_hand().map(|view| self.interceptor.wrap_view(view))
+    fn local_view(&self) -> Result<View> {
+        self.core.local_view().map(|view| self.interceptor.wrap_view(view))
     }
 
-    fn at_hand_until(&self, deadline: Instant) -> Result<View> {
-        self.core.at_hand_until(deadline).map(|view| self.interceptor.wrap_view(view))
+    fn local_view_until(&self, deadline: Instant) -> Result<View> {
+        self.core.local_view_until(deadline).map(|view| self.interceptor.wrap_view(view))
     }
 
     fn is_current(&self) -> bool {
@@ -61,32 +61,9 @@ impl<C: Core, I: Interceptor> Core for Intercepted<C, I> {
         Ok((self.interceptor.wrap_view(view), stamp))
     }
 
-    async fn propose(&self, request: Request, deadline: Instant) -> Result<Outcome> {
+    async fn propose(&self, request: Request, deadline: Instant) -> Result<Proposed> {
+        self.interceptor.before_propose();
         self.core.propose(request, deadline).await
-    }
-
-    async fn propose_in(&self, term: Option<u64>, request: Request, deadline: Instant) -> Result<Outcome> {
-        self.interceptor.before_propose();
-        self.core.propose_in(term, request, deadline).await
-    }
-
-    async fn keeps_results(&self, deadline: Instant) -> bool {
-        self.core.keeps_results(deadline).await
-    }
-
-    async fn propose_with_result(
-        &self,
-        term: Option<u64>,
-        request: Request,
-        result: &CallResult,
-        deadline: Instant,
-    ) -> Result<Outcome> {
-        self.interceptor.before_propose();
-        self.core.propose_with_result(term, request, result, deadline).await
-    }
-
-    async fn checks_index_ranges(&self, deadline: Instant) -> bool {
-        self.core.checks_index_ranges(deadline).await
     }
 
     async fn refuse(&self, principal: String, attempt: Attempt, reason: String, deadline: Instant) -> Result<Outcome> {
@@ -105,10 +82,6 @@ impl<C: Core, I: Interceptor> Core for Intercepted<C, I> {
         self.core.is_healthy()
     }
 
-    async fn require(&self, level: u32, deadline: Instant) -> Result<()> {
-        self.core.require(level, deadline).await
-    }
-
     fn keep_for_pages(&self, view: &View) {
         self.core.keep_for_pages(view);
     }
@@ -121,7 +94,7 @@ impl<C: Core, I: Interceptor> Core for Intercepted<C, I> {
         self.core.counts_reads();
     }
 
-    fn written_down(&self, audit_entry: &PendingEntry) {
-        self.core.written_down(audit_entry);
+    fn mark_audited(&self, audit_entry: &PendingEntry) {
+        self.core.mark_audited(audit_entry);
     }
 }

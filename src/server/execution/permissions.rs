@@ -20,6 +20,7 @@ use std::{
 
 use meshstore_api::{
     Error, Result,
+    error::Cause,
     model::{
         Principal, ReadMode,
         document::Permission,
@@ -419,7 +420,11 @@ impl Permit {
     /// their permissions again and again. Errors: `ResourceExhausted`.
     pub async fn turn(&self, deadline: Instant) -> Result<Turn<'_>> {
         let Authority { last_rule_change, rule_changers, .. } = self.authority.as_ref();
-        let busy = |reason: String| Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS };
+        let busy = |reason: String| Error::ResourceExhausted {
+            cause: Cause::Overloaded,
+            reason,
+            retry_after_ms: RETRY_AFTER_MS,
+        };
         if !lock(rule_changers).insert(self.grantee.principal.clone()) {
             return Err(busy(format!("{} is already changing roles, grants or quotas", self.grantee.principal)));
         }

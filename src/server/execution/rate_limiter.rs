@@ -4,7 +4,7 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use meshstore_api::{Error, Result, model::Principal};
+use meshstore_api::{Error, Result, error::Cause, model::Principal};
 use tokio::time::Instant;
 
 /// Once this many principals are tracked, those without a backlog are evicted.
@@ -27,6 +27,7 @@ impl RateLimiter {
         if backlog + interval > Duration::from_secs(1) {
             let wait = backlog + interval - Duration::from_secs(1);
             return Err(Error::ResourceExhausted {
+                cause: Cause::Quota,
                 reason: format!("{principal} may make at most {rate} requests per second on this node"),
                 retry_after_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).max(1),
             });

@@ -2,15 +2,11 @@
 //! attempt that was executed, even from another leader.
 //!
 //! What is kept is written to the log and read by later releases, so the encoding of each such type is frozen.
-//!
-//! A cluster below [`features::RESULTS`](meshstore_api::model::features::RESULTS) keeps only small outcomes. There the operations
-//! reconstruct the result of a retry from the outcome, as far as they can.
 
 use meshstore_api::{
     Error, Result,
     model::{
         Outcome,
-        proposal::Guards,
         transaction::{Compare, Relation, ScopeField, Transaction},
     },
 };
@@ -34,31 +30,27 @@ pub(crate) enum Keep {
     FoundAndOperations,
 }
 
-/// The result of [`change_with_result`].
-pub(crate) struct Executed<T> {
-    pub(crate) done: Done<T>,
-    /// Whether `done.found` may come from a different attempt than `done.outcome`, because the session did not store
-    /// it.
-    pub(crate) may_differ: bool,
-}
-
-/// Like [`change`](super::change), but a retry returns the result of the attempt that was executed.
+/// Like [`change`](super::change), but a retry returns the result of the attempt that was executed. If that was not kept, `found` is
+/// `None`.
 pub(crate) async fn change_with_result<C: Core, T: Serialize + DeserializeOwned>(
     core: &C,
     caller: Caller,
     depends_on: DependsOn,
     keep: Keep,
     decide: impl Fn(&View) -> Result<Decision<T>>,
-) -> Result<Executed<T>> {
+) -> Result<Done<T>> {
     let is_retry = caller.is_retry();
-    let is_stored = keep != Keep::Nothing && caller.attempt.is_some() && core.keeps_results(caller.deadline).await;
+    let is_stored = keep != Keep::Nothing && caller.attempt.is_some();
     let keeps_operations = keep == Keep::FoundAndOperations;
     let encode = |found: &T| is_stored.then(|| CallResult { found: results::encode_found(found), keeps_operations });
     let (mut done, stored_result) = decide_and_propose(core, caller, depends_on, decide, encode).await?;
-    if let Some(stored_result) = &stored_result {
-        done.found = Some(decode(stored_result, done.revision)?);
+    match stored_result {
+        Some(stored_result) => done.found = Some(decode(&stored_result, done.revision)?),
+        // This attempt may have found something else than the one that was executed.
+        None if is_stored && is_retry && done.outcome.is_some() => done.found = None,
+        None => {}
     }
-    Ok(Executed { may_differ: is_retry && stored_result.is_none(), done })
+    Ok(done)
 }
 
 /// The revision and result of an earlier attempt of the call, if one was executed and its result was kept. For calls that make
@@ -73,14 +65,8 @@ pub(crate) async fn earlier_result<C: Core, T: DeserializeOwned>(
     // Apply checks the session before the guards. With a guard that always fails, the call is neither executed nor
     // closed.
     let never = Compare::Scope { scope: results::SCOPE, field: ScopeField::Count, relation: Relation::Less, to: 0 };
-    let request = Request {
-        principal: caller.principal.clone(),
-        attempt: caller.attempt,
-        guards: Guards { compares: vec![never], ..Guards::default() },
-        transaction: Transaction::default(),
-        permit: None,
-    };
-    let mut outcome = core.propose(request, caller.deadline).await?;
+    let request = Request::new(caller.principal.clone(), vec![never], Transaction::default());
+    let mut outcome = core.propose(Request { attempt: caller.attempt, ..request }, caller.deadline).await?.outcome;
     match (results::detach(&mut outcome), outcome) {
         (Some(stored_result), Outcome::Applied { revision, .. }) => {
             Ok(Some((revision, decode(&stored_result, revision)?)))
@@ -136,7 +122,7 @@ mod tests {
         let refusals = b"\x01\x05\x01e";
         assert_bytes(&results::decode_found::<Refusals>(refusals).unwrap(), refusals);
         let inserts = b"\x02\x01a\x00\x01b\x01\x01e";
-        let results = Inserts::results(Some(results::decode_found(inserts).unwrap()), &[], None);
+        let results = results::decode_found::<Inserts>(inserts).unwrap().results();
         let results: Vec<_> = results.iter().map(|result| [result.id.as_str(), result.error.as_str()]).collect();
         assert_eq!(results, [["a", ""], ["b", "e"]]);
     }

@@ -31,7 +31,7 @@ use std::{
 use bytes::Bytes;
 use meshstore_api::{
     Error, Result,
-    error::Fault,
+    error::{Cause, Fault},
     limits,
     model::{ScopeId, query::Explanation},
 };
@@ -97,6 +97,7 @@ impl Searches {
 
 fn queue_timeout(started_at: Instant, deadline: Instant) -> Error {
     Error::DeadlineExceeded {
+        cause: Cause::Other,
         deadline_ms: u64::try_from(deadline.saturating_duration_since(started_at).as_millis()).unwrap_or(u64::MAX),
         waiting_for: "other queries on this node to finish".into(),
         may_have_applied: false,
@@ -283,6 +284,7 @@ impl Search {
         match timeout_at(deadline, searching).await {
             Ok(found) => found.map_err(|fault| Error::Unexpected(fault.to_string()))?,
             Err(_) => Err(Error::DeadlineExceeded {
+                cause: Cause::Other,
                 deadline_ms: u64::try_from(deadline.saturating_duration_since(started_at).as_millis())
                     .unwrap_or(u64::MAX),
                 waiting_for: "the search to finish; narrow it, or add an index".into(),

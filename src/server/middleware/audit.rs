@@ -71,23 +71,21 @@ impl Auditor {
 
     /// Begins to record a call, given its operation and whether it may change something. `subject` is evaluated only if the call is
     /// recorded. The record of a change is written in the transaction of the change itself.
-    ///
-    /// Errors: those of [`Trail::begin_entry`].
-    pub(crate) async fn begin<T: Sync>(
+    pub(crate) fn begin<T>(
         &self,
         request: &mut Request<T>,
         operation: &str,
         may_write: bool,
-        subject: impl FnOnce(&T) -> Subject + Send,
-    ) -> Result<Option<PendingAudit>, Status> {
+        subject: impl FnOnce(&T) -> Subject,
+    ) -> Option<PendingAudit> {
         // The handler will refuse a malformed deadline.
         let deadline = request.head.deadline().unwrap_or_else(|_| Instant::now());
         let new_entry = || entry(&request.head, operation, subject(&request.message));
-        let entry = self.trail.begin_entry(&self.node, may_write, new_entry, deadline).await?;
+        let entry = self.trail.begin_entry(may_write, new_entry);
         if entry.is_some() {
             request.head.audit_entry.clone_from(&entry);
         }
-        Ok(entry.map(|entry| PendingAudit { entry, deadline }))
+        entry.map(|entry| PendingAudit { entry, deadline })
     }
 
     /// Records how a call ended, unless its write already did. Errors: the error in `result`; `Unavailable` if the call
@@ -129,29 +127,29 @@ macro_rules! audited {
         $(const _: () = assert!(meshstore_api::model::audit::is_operation($read_name));)*
 
         impl $trait for Audited<$service> {
-            $(async fn $change(self: std::sync::Arc<Self>, mut request: Request<meshstore_api::proto::latest::$change_request>) -> RpcResult<meshstore_api::proto::latest::$change_response> {
+            $(async fn $change(self: std::sync::Arc<Self>, mut request: Request<meshstore_api::proto::v1::$change_request>) -> RpcResult<meshstore_api::proto::v1::$change_response> {
                 $(if !$change_if(&request.message) {
                     return self.service.clone().$change(request).await;
                 })?
-                let pending = self.auditor.begin(&mut request, $change_name, true, |$change_binding| $change_subject).await?;
+                let pending = self.auditor.begin(&mut request, $change_name, true, |$change_binding| $change_subject);
                 let result = self.service.clone().$change(request).await;
                 self.auditor.end(pending, result, |_| Summary::default()).await
             })*
 
-            $(async fn $read(self: std::sync::Arc<Self>, mut request: Request<meshstore_api::proto::latest::$read_request>) -> RpcResult<meshstore_api::proto::latest::$read_response> {
+            $(async fn $read(self: std::sync::Arc<Self>, mut request: Request<meshstore_api::proto::v1::$read_request>) -> RpcResult<meshstore_api::proto::v1::$read_response> {
                 $(if !$read_if(&request.message) {
                     return self.service.clone().$read(request).await;
                 })?
-                let pending = self.auditor.begin(&mut request, $read_name, false, |$read_binding| $subject).await?;
+                let pending = self.auditor.begin(&mut request, $read_name, false, |$read_binding| $subject);
                 let result = self.service.clone().$read(request).await;
-                let summary = |$response: &meshstore_api::proto::latest::$read_response| Summary {
+                let summary = |$response: &meshstore_api::proto::v1::$read_response| Summary {
                     revision: $response.header.map_or(0, |header| header.revision),
                     count: $count as u64,
                 };
                 self.auditor.end(pending, result, summary).await
             })*
 
-            $(async fn $other(self: std::sync::Arc<Self>, request: Request<meshstore_api::proto::latest::$other_request>) -> RpcResult<meshstore_api::proto::latest::$other_response> {
+            $(async fn $other(self: std::sync::Arc<Self>, request: Request<meshstore_api::proto::v1::$other_request>) -> RpcResult<meshstore_api::proto::v1::$other_response> {
                 self.service.clone().$other(request).await
             })*
         }

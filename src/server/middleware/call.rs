@@ -11,19 +11,18 @@
 use meshstore_api::{
     Error, Result, limits,
     model::{
-        Outcome, Principal, ReadMode, ReadStamp,
+        Principal, ReadMode, ReadStamp,
         document::Permission,
         lease::Fence,
         mesh::{Message, Page},
         policy::{Resource, Rule, Surface},
         presence::fenced_node,
-        proposal::Guards,
         session::Attempt,
     },
     proto::{ReadResponse, convert::read_header, lease::fence, v1},
 };
 use meshstore_core::View;
-use meshstore_domain::{Meaning, Write, WriteResult, lock, mesh::mailbox};
+use meshstore_domain::Write;
 use meshstore_node::Node;
 use meshstore_platform::{executor::Executor, security::Access};
 use tokio::time::Instant;
@@ -39,7 +38,7 @@ use super::{
 use crate::execution::{
     self, Caller, Core, Decision, DependsOn,
     audit::PendingEntry,
-    permissions::{Permit, proposal_permit},
+    permissions::Permit,
     searches::{INLINE_SEARCH_BYTES, Purpose, Searches, try_inline},
     transactions::{Target, TransactionHost, Transactions},
 };
@@ -62,7 +61,7 @@ pub(crate) struct Call {
 impl Call {
     /// The fence that guards this call's own write. A call in a transaction has none: there the fence is checked when the call is
     /// made, and again when the commit is applied.
-    pub(crate) fn own_fence(&self) -> Option<Fence> {
+    fn own_fence(&self) -> Option<Fence> {
         self.fence.clone().filter(|_| self.transaction.is_none())
     }
 
@@ -144,7 +143,7 @@ impl Call {
         let fence = self.own_fence();
         let attempt = self.attempt(attempt)?;
         let Self { principal, deadline, audit_entry, permit, .. } = self;
-        Ok(Caller { principal, attempt, deadline, fence, slip: audit_entry, permit })
+        Ok(Caller { principal, attempt, deadline, fence, audit_entry, permit })
     }
 
     /// The call's session and sequence number, with the hash of its request.
@@ -207,8 +206,8 @@ impl Call {
         attempt: Option<v1::Attempt>,
         write: Write,
     ) -> Result<Response<v1::WriteResponse>, Status> {
-        let WriteResult { revision, .. } = self.decide(node, attempt, write).await?;
-        Ok(write_response(node, revision))
+        let target = self.enter(node).await?;
+        Ok(write_response(node, execution::write(&target, self.caller(attempt)?, write).await?.revision))
     }
 
     /// Like [`Call::write`], for a change that depends on what is stored.
@@ -219,41 +218,10 @@ impl Call {
         decide: impl Fn(&View) -> Result<Write>,
     ) -> Result<Response<v1::WriteResponse>, Status> {
         let decide = |view: &View| Ok(Decision { write: Some(decide(view)?), found: () });
-        Ok(write_response(node, execution::change(node, self.caller(attempt)?, decide).await?.revision))
-    }
-
-    /// Proposes a write and returns its result. Only the leader gets an outcome for its proposal, so this node was the leader.
-    pub(crate) async fn decide(self, node: &Node, attempt: Option<v1::Attempt>, write: Write) -> Result<WriteResult> {
-        let target = self.enter(node).await?;
-        // The extra guards and operations for leases, queues and message ownership depend on the stored state.
-        let has_owners = self.permit.as_ref().is_some_and(Permit::is_for_some_mailboxes);
-        if !write.attached.is_empty() || mailbox::stores_messages(&write) || has_owners {
-            let depends_on = if write.attached.is_empty() { DependsOn::Guards } else { DependsOn::View };
-            let decide = |_: &View| Ok(Decision { write: Some(write.clone()), found: () });
-            let done = execution::change_depending(&target, self.caller(attempt)?, depends_on, decide);
-            return Ok(Box::pin(done).await?.decided());
-        }
-        let deadline = self.deadline;
-        let fence = self.own_fence();
-        let (request, meaning) = self.request(attempt, write)?;
-        let session = request.attempt.map(|attempt| attempt.session);
-        let outcome = target.propose(request, deadline).await?;
-        check_fence(node, fence, &outcome, deadline).await?;
-        meaning.translate(outcome, session)
-    }
-
-    /// The proposal for a write, and how to interpret its outcome.
-    pub(crate) fn request(
-        self,
-        attempt: Option<v1::Attempt>,
-        write: Write,
-    ) -> Result<(meshstore_node::Request, Meaning)> {
-        let attempt = self.attempt(attempt)?;
-        let Write { transaction, guards: mut compares, meaning, .. } = write;
-        compares.extend(self.own_fence().as_ref().map(lock::guard));
-        let guards = Guards { compares, ..Guards::default() };
-        let permit = proposal_permit(self.permit.as_ref());
-        Ok((meshstore_node::Request { principal: self.principal, attempt, guards, transaction, permit }, meaning))
+        Ok(write_response(
+            node,
+            execution::change(node, self.caller(attempt)?, DependsOn::View, decide).await?.revision,
+        ))
     }
 
     /// Runs a read, and returns its result with a read header. `revision` is that of the previous pages, if any. The
@@ -428,15 +396,6 @@ pub(crate) fn page_header(header: v1::ReadHeader, items: usize, limit: u32, next
 /// The response to a write, with the revision that contains it.
 pub(crate) fn write_response(node: &Node, revision: u64) -> Response<v1::WriteResponse> {
     Response::new(v1::WriteResponse { revision, leader_id: node.id() })
-}
-
-/// If a write was refused because of its fence, returns that as an error. All attempts of the call carry the fence, and a lost
-/// token never becomes valid again, so none of them can be executed later. Errors: `Fenced`; those of a read.
-pub(crate) async fn check_fence(node: &Node, fence: Option<Fence>, outcome: &Outcome, deadline: Instant) -> Result<()> {
-    match fence {
-        Some(fence) if *outcome == Outcome::Raced => execution::check_fence(node, &fence, deadline).await,
-        _ => Ok(()),
-    }
 }
 
 /// The exact revision that a read must show, if any: the requested one, or that of the previous pages.

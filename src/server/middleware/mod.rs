@@ -29,6 +29,8 @@ pub(crate) mod logins;
 pub mod request;
 pub(crate) mod required_permissions;
 #[cfg(test)]
+pub(crate) mod testing;
+#[cfg(test)]
 mod tests;
 pub(crate) mod trace;
 pub(crate) mod transaction;

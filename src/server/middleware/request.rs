@@ -248,13 +248,6 @@ impl Reply {
         }
     }
 
-    pub(crate) fn into_http(self) -> http::Response<Body> {
-        match self {
-            Self::Message(message) => unary::response(Body::new(message.into_response_body())),
-            Self::Stream(response) => *response,
-        }
-    }
-
     /// The only message. Errors: the status in the trailers; there are several messages.
     pub(crate) async fn into_message(self) -> Result<Framed, Status> {
         match self {

@@ -11,7 +11,7 @@ use meshstore_api::{
         kv::DEFAULT_NAMESPACE,
         policy::{Granted, Resource, Rule, Surface},
     },
-    proto::{latest, v1},
+    proto::v1,
 };
 use meshstore_platform::security::Access;
 use prost::Message;
@@ -67,7 +67,7 @@ fn rule(permission: Permission, surface: Surface, name: &str) -> Rule {
 /// Implements [`RequiredPermissions`] for requests.
 macro_rules! needs {
     (|$request:ident, $access:ident| $needs:expr; $($name:ident)*) => {$(
-        impl RequiredPermissions for latest::$name {
+        impl RequiredPermissions for v1::$name {
             fn required_rules(&self, $access: Access) -> Vec<Rule> {
                 let $request = self;
                 $needs
@@ -108,7 +108,7 @@ pub(crate) trait CollectionRequest {
 
 macro_rules! owned {
     ($collections:ident($field:ident): $($request:ident)*) => {$(
-        impl CollectionRequest for latest::$request {
+        impl CollectionRequest for v1::$request {
             fn collections(&self) -> (&str, Collections<'_>) {
                 (&self.service, Collections::$collections(&self.$field))
             }
@@ -129,7 +129,7 @@ impl CollectionRequest for v1::SwapCollectionsRequest {
 /// Requests that concern all collections of a service, whoever makes them.
 macro_rules! of_a_service {
     ($($request:ident)*) => {$(
-        impl CollectionRequest for latest::$request {
+        impl CollectionRequest for v1::$request {
             fn collections(&self) -> (&str, Collections<'_>) {
                 ("", Collections::Owner(&self.service))
             }
@@ -247,7 +247,7 @@ needs! {
     ReadRaftRequest
 }
 
-impl RequiredPermissions for latest::TransactRequest {
+impl RequiredPermissions for v1::TransactRequest {
     fn required_rules(&self, _: Access) -> Vec<Rule> {
         let unchanged = self.unchanged.iter().filter_map(|one| extent_rule(one.extent.as_ref()?));
         transaction_rules(&self.preconditions, &self.changes).chain(unchanged).collect()

@@ -1,31 +1,15 @@
 //! Tests of the middleware as a whole, with a handler that does nothing.
 
-use meshstore_api::proto::v1::{PutStateRequest, WriteResponse};
+use meshstore_api::proto::v1::PutStateRequest;
 use prost::Message as _;
-use tonic::{Code, Response};
+use tonic::Code;
 
-use super::{
-    request::{Origin, Request},
-    *,
-};
+use super::{request::Origin, testing::PUT, *};
 use crate::middleware::load_limits::frames::Frame;
 
-const PUT: &str = "/meshstore.v1.Mesh/PutState";
-
 fn middleware(calls_per_principal: usize) -> Arc<Middleware> {
-    let mut handlers = Handlers::default();
-    handlers
-        .unary(PUT, &Arc::new(()), |_, _: Request<PutStateRequest>| ready(Ok(Response::new(WriteResponse::default()))));
-    Arc::new(Middleware {
-        metrics: None,
-        authenticate: None,
-        authorise: Authorise::new(None),
-        load_limits: Arc::new(LoadLimits::new(calls_per_principal)),
-        transactions: Transactions::default(),
-        forwarder: None,
-        drops_answer: None,
-        handlers,
-    })
+    let (handlers, _) = testing::handlers(0);
+    Arc::new(Middleware::plain(LoadLimits::new(calls_per_principal), handlers))
 }
 
 fn head() -> Box<Head> {

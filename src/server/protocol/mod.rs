@@ -7,7 +7,7 @@ pub(crate) mod gzip;
 pub mod methods;
 pub(crate) mod protobuf;
 pub(crate) mod rpc;
-pub(crate) mod timeout;
+pub mod timeout;
 pub(crate) mod unary;
 
 use http::HeaderValue;

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
-use meshstore_api::{Error, Result, limits};
+use meshstore_api::{Error, Result, error::Cause, limits};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
@@ -19,7 +19,7 @@ const MAX_NUMBER: u128 = 99_999_999;
 const MAX_TIMEOUT: Duration = Duration::from_millis(limits::DEADLINE_MAX_MS);
 
 /// The caller's timeout, or the default, capped at the node's maximum. Errors: `InvalidArgument`.
-pub(crate) fn time_allowed(headers: &HeaderMap) -> Result<Duration> {
+pub fn time_allowed(headers: &HeaderMap) -> Result<Duration> {
     let Some(value) = headers.get(&HEADER) else { return Ok(Duration::from_millis(limits::DEADLINE_DEFAULT_MS)) };
     let malformed =
         || Error::invalid(TIMEOUT, value.to_str().unwrap_or_default(), "must be up to 8 digits and one of H M S m u n");
@@ -127,7 +127,7 @@ impl Timeout {
 /// The error after waiting for this long.
 pub(crate) fn exceeded(time: Duration, waiting_for: &str, may_have_applied: bool) -> Error {
     let deadline_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    Error::DeadlineExceeded { deadline_ms, waiting_for: waiting_for.into(), may_have_applied }
+    Error::DeadlineExceeded { cause: Cause::Other, deadline_ms, waiting_for: waiting_for.into(), may_have_applied }
 }
 
 #[cfg(test)]

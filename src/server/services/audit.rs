@@ -41,7 +41,8 @@ impl handlers::Audit for Audit {
         let list = list::request(request.filter()?, &page, last_first)?;
         let page = call
             .scan_page(&self.node, &self.searches, options, list.revision(), page.limit, move |view| list.read(view));
-        Ok(Response::new(page.await?.into()))
+        let (header, page) = page.await?;
+        Ok(Response::new(ReadResponse::with_header(header, page)))
     }
 
     async fn verify(

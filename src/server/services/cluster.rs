@@ -12,14 +12,11 @@ use futures_util::{
 use meshstore_api::{
     Error, Result as ApiResult,
     model::{features, keyspace},
-    proto::latest,
     proto::v1::{
-        AddMemberRequest, BackupFailure, BackupPart, BackupRequest, BackupTrial, KeyspaceStatus, ListMembersRequest,
-        ListMembersResponse, Member, MemberResponse, PromoteMemberRequest, RemoveMemberRequest, RunningBackup,
-        ScheduledBackup, ScheduledBackups, StatusRequest, StatusResponse, TransferLeadershipRequest,
-        UpdateMemberRequest,
-        backup_part::Part,
-        {self},
+        self, AddMemberRequest, BackupFailure, BackupPart, BackupRequest, BackupTrial, KeyspaceStatus,
+        ListMembersRequest, ListMembersResponse, Member, MemberResponse, PromoteMemberRequest, RemoveMemberRequest,
+        RunningBackup, ScheduledBackup, ScheduledBackups, StatusRequest, StatusResponse, TransferLeadershipRequest,
+        UpdateMemberRequest, backup_part::Part,
     },
 };
 use meshstore_domain::backups::{Backup, Failures, Ledger, Trial};
@@ -40,9 +37,9 @@ pub(super) struct Cluster {
     console_url: Option<String>,
     /// Computing a status blocks a thread while it waits for apply, and every client requests one periodically and for
     /// each slow call. So concurrent requests are coalesced.
-    statuses: Coalesced<latest::StatusResponse>,
+    statuses: Coalesced<v1::StatusResponse>,
     /// Coalesces the requests for a status that includes the state hash.
-    hashed_statuses: Coalesced<latest::StatusResponse>,
+    hashed_statuses: Coalesced<v1::StatusResponse>,
 }
 
 impl Cluster {
@@ -52,13 +49,12 @@ impl Cluster {
     }
 
     /// Computes the status. Blocks while an entry is being applied.
-    fn read_status(&self, with_hash: bool) -> latest::StatusResponse {
+    fn read_status(&self, with_hash: bool) -> v1::StatusResponse {
         let mut status = status_message(self.node.status(with_hash));
         let to_message = |ledger| backups_message(ledger, self.backups.running(), self.node.wall_ms());
         status.backups = self.backups.ledger(&self.node).map(to_message);
         status.console_url = self.console_url.clone().unwrap_or_default();
         status.encryption = self.node.encryption_status();
-        let mut status = latest::StatusResponse::from(status);
         status.old_key_ids = self.node.old_key_ids();
         status.alarms.extend(self.node.health_alarms());
         status.alarms.extend(self.node.key_alarm());
@@ -105,7 +101,7 @@ fn issuer_alarms(node: &Node) -> Vec<String> {
 }
 
 impl handlers::Cluster for Cluster {
-    async fn status(self: Arc<Self>, request: Request<StatusRequest>) -> handlers::RpcResult<latest::StatusResponse> {
+    async fn status(self: Arc<Self>, request: Request<StatusRequest>) -> handlers::RpcResult<v1::StatusResponse> {
         let StatusRequest { with_hash } = request.message;
         let statuses = if with_hash { &self.hashed_statuses } else { &self.statuses };
         Ok(Response::new(statuses.get(|| blocking(|| self.read_status(with_hash))).await))
@@ -285,11 +281,9 @@ pub fn status_message(status: meshstore_node::Status) -> StatusResponse {
             .into_iter()
             .map(|(number, records, bytes)| keyspace_status(number, records, bytes))
             .collect(),
-        backups: None,
-        encryption: None,
-        console_url: String::new(),
         without_quorum: status.without_quorum,
         verifying_percent: status.verifying_percent.map(u32::from),
+        ..StatusResponse::default()
     }
 }
 

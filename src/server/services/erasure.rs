@@ -2,11 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use meshstore_api::{
-    Result,
-    model::{ReadMode, features},
-    proto::v1,
-};
+use meshstore_api::{Result, model::ReadMode, proto::v1};
 use meshstore_domain::erasure::{self, Order, Stage};
 use meshstore_node::Node;
 use serde_json::json;
@@ -44,10 +40,9 @@ impl handlers::Erasure for Erasure {
         let subject = |request: &v1::EraseRequest| {
             Subject::new("", "", &json!({ "keep": request.keep, "audit": request.audit }).to_string())
         };
-        let entry = self.auditor.begin(&mut request, "erase", true, subject).await?;
+        let entry = self.auditor.begin(&mut request, "erase", true, subject);
         let result = async {
             let (call, v1::EraseRequest { attempt, keep, audit }) = Call::open(request).await?;
-            self.node.require(features::ERASURE, call.deadline).await?;
             let order = Order { by: call.principal.clone(), keep, audit };
             call.change(&self.node, attempt, |view| erasure::begin(view, order.clone())).await
         };

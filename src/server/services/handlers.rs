@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use futures_util::stream::BoxStream;
-use meshstore_api::proto::latest;
+use meshstore_api::proto::v1;
 use tonic::{Status, Streaming};
 
 pub use crate::middleware::dispatch::Handlers;

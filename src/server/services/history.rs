@@ -6,7 +6,6 @@ use meshstore_api::{
     Error, Result, limits,
     model::{
         document::Permission,
-        features,
         history::HistoryTarget,
         mesh::{Page, PageRequest},
     },
@@ -63,7 +62,6 @@ impl handlers::History for History {
         let intent = Intent::new("keep-history", Permission::Admin, &request.message.target);
         let node = &self.node;
         self.serve(request, intent, |Opened { call, actor, target, request }| async move {
-            node.require(features::HISTORY, call.deadline).await?;
             let limits = request.limits.unwrap_or_default().into();
             let keep = |view: &View| match is_etcd(&target) && meshstore_etcd::history::on_disk(view)?.is_none() {
                 true => meshstore_etcd::history::begin(view, limits),
@@ -163,7 +161,7 @@ impl History {
             target if self.audits_etcd && is_etcd(target) => Subject::etcd_key(b""),
             _ => return run(open(request, target, permission).await?).await,
         };
-        let entry = self.auditor.begin(&mut request, operation, permission > Permission::Read, |_| subject).await?;
+        let entry = self.auditor.begin(&mut request, operation, permission > Permission::Read, |_| subject);
         let result = async { run(open(request, target, permission).await?).await }.await;
         self.auditor.end(entry, result, |_| Summary::default()).await
     }

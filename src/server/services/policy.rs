@@ -7,16 +7,14 @@ use meshstore_api::{
     model::{
         Principal,
         document::Permission,
-        features,
         identity::{Identity, WhoAmI},
         mesh::PageRequest,
-        policy::{EffectiveRule, Granted, PolicyGrant, Resource, Rule, Surface},
+        policy::{EffectiveRule, PolicyGrant, Resource, Rule, Surface},
         update_mask::UpdateMask,
     },
     proto::{
         ReadResponse as _,
         convert::{list, read_header},
-        latest,
         policy::parsed,
         v1,
     },
@@ -26,13 +24,12 @@ use meshstore_domain::policy::{self, quota};
 use meshstore_node::Node;
 use meshstore_platform::security::jwt::GroupRole;
 use serde_json::json;
-use tokio::time::Instant;
 use tonic::Response;
 
 use super::handlers::{self, RpcResult};
 use crate::{
     execution::{
-        self, Caller, Decision,
+        self, Caller, Decision, DependsOn,
         permissions::{Permit, explain_for},
     },
     middleware::{
@@ -53,17 +50,6 @@ type DecisionResult = Result<Option<meshstore_domain::Write>>;
 impl Policy {
     pub(super) fn new(node: Arc<Node>) -> Self {
         Self { node }
-    }
-
-    /// Makes sure that all nodes can read these rules.
-    async fn require_feature_level(&self, rules: &[Rule], deadline: Instant) -> Result<()> {
-        if rules.iter().any(|rule| rule.resource.key_range().is_some()) {
-            return self.node.require(features::HISTORY, deadline).await;
-        }
-        match rules.iter().any(|rule| rule.resource.is_part_of(Surface::Messages)) {
-            true => self.node.require(features::ENGINES, deadline).await,
-            false => Ok(()),
-        }
     }
 
     /// The rules that would cover `needed` if the principal's token had a certain group.
@@ -89,7 +75,6 @@ impl Policy {
             let rule = Rule { permission: Permission::Admin, resource: Resource::all(Surface::Policy) };
             caller.permit = Some(anonymous.and(rule, caller.deadline).await?);
         }
-        self.node.require(features::POLICY, caller.deadline).await?;
         let permit = caller.permit.clone().filter(Permit::is_known);
         let deadline = caller.deadline;
         let _turn = match &permit {
@@ -97,7 +82,10 @@ impl Policy {
             None => None,
         };
         let decide = |view: &View| Ok(Decision { write: decide(view)?, found: () });
-        Ok(write_response(&self.node, execution::change(self.node.as_ref(), caller, decide).await?.revision))
+        Ok(write_response(
+            &self.node,
+            execution::change(self.node.as_ref(), caller, DependsOn::View, decide).await?.revision,
+        ))
     }
 }
 
@@ -145,12 +133,10 @@ audited! {
 }
 
 impl handlers::Policy for Policy {
-    async fn put_role(self: Arc<Self>, request: Request<latest::PutRoleRequest>) -> RpcResult<v1::WriteResponse> {
+    async fn put_role(self: Arc<Self>, request: Request<v1::PutRoleRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, request) = Call::open(request).await?;
         let mask = UpdateMask(request.update_mask.clone());
-        let request = v1::PutRoleRequest::from(request);
         let role = request.role()?;
-        self.require_feature_level(&role.rules, call.deadline).await?;
         self.change(call.caller(request.attempt)?, |view| policy::edit_role(view, &role, &mask).map(Some)).await
     }
 
@@ -167,9 +153,6 @@ impl handlers::Policy for Policy {
     async fn grant(self: Arc<Self>, request: Request<v1::GrantPolicyRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::GrantPolicyRequest { attempt, to, granted, reason, ttl_ms }) = Call::open(request).await?;
         let granted = parsed("granted", &granted)?;
-        if let Granted::Rule(rule) = &granted {
-            self.require_feature_level(std::slice::from_ref(rule), call.deadline).await?;
-        }
         let granted_by = call.principal.clone();
         let grant = PolicyGrant { to, granted, reason, granted_by, granted_at_ms: 0, ttl_ms };
         self.change(call.caller(attempt)?, |view| policy::grant(view, &grant)).await
@@ -191,8 +174,8 @@ impl handlers::Policy for Policy {
         call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
-    async fn put_quota(self: Arc<Self>, request: Request<latest::PutQuotaRequest>) -> RpcResult<v1::WriteResponse> {
-        let (call, latest::PutQuotaRequest { attempt, quota: sent, update_mask }) = Call::open(request).await?;
+    async fn put_quota(self: Arc<Self>, request: Request<v1::PutQuotaRequest>) -> RpcResult<v1::WriteResponse> {
+        let (call, v1::PutQuotaRequest { attempt, quota: sent, update_mask }) = Call::open(request).await?;
         let mask = UpdateMask(update_mask);
         let sent = sent.unwrap_or_default().into();
         self.change(call.caller(attempt)?, |view| quota::edit(view, &sent, &mask).map(Some)).await
@@ -214,7 +197,7 @@ impl handlers::Policy for Policy {
     async fn explain(
         self: Arc<Self>,
         request: Request<v1::ExplainPolicyRequest>,
-    ) -> RpcResult<latest::ExplainPolicyResponse> {
+    ) -> RpcResult<v1::ExplainPolicyResponse> {
         let caller = request.head.origin.grantee();
         let (call, v1::ExplainPolicyRequest { read, principal, needed }) = Call::open(request).await?;
         let principal: Principal = parsed("principal", &principal)?;
@@ -227,10 +210,10 @@ impl handlers::Policy for Policy {
         let explanation = explain_for(&view, &grantee, &needed)?;
         let response = v1::ExplainPolicyResponse::with_header(read_header(stamp, self.node.id()), explanation);
         let by_groups = list::convert(self.rules_by_groups(&view, &grantee.principal, &needed)?);
-        Ok(Response::new(latest::ExplainPolicyResponse { by_groups, ..response.into() }))
+        Ok(Response::new(v1::ExplainPolicyResponse { by_groups, ..response.into() }))
     }
 
-    async fn who_am_i(self: Arc<Self>, request: Request<v1::WhoAmIRequest>) -> RpcResult<latest::WhoAmIResponse> {
+    async fn who_am_i(self: Arc<Self>, request: Request<v1::WhoAmIRequest>) -> RpcResult<v1::WhoAmIResponse> {
         let identity = request.head.origin.identity.clone().map_or_else(Identity::anonymous, Arc::unwrap_or_clone);
         let (call, v1::WhoAmIRequest { read }) = Call::open(request).await?;
         let describe = |view: &View| {

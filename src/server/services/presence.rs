@@ -10,7 +10,6 @@ use meshstore_api::{
     model::{
         Key, OperationResult, Outcome,
         document::Permission,
-        features,
         lease::Fence,
         policy::{Resource, Rule, Surface},
         presence::fence,
@@ -47,7 +46,7 @@ use super::{
 use crate::{
     execution::{
         self, Decision, DependsOn, blocking,
-        results::{Executed, Keep, change_with_result},
+        results::{Keep, change_with_result},
         searches::Searches,
     },
     middleware::{call::Call, request::Request},
@@ -99,8 +98,9 @@ impl Presence {
             Ok(Decision { write: Some(write), found: node.mesh_id })
         };
         let caller = call.caller(attempt)?;
-        let Executed { done, .. } =
+        let mut done =
             change_with_result(self.node.as_ref(), caller, DependsOn::View, Keep::FoundAndOperations, decide).await?;
+        let mesh_id = done.take_found()?;
         // A retry must return the lease of the attempt that was executed, which is only found in the outcome.
         let result_lost =
             || execution::result_lost(done.revision, &Error::Unexpected("its outcome is incomplete".into()));
@@ -113,17 +113,10 @@ impl Presence {
             lease,
             ttl_ms,
             fence: Some(v1::Fence { lock, token }),
-            // The mesh id is missing only if the session did not store it, and the node was removed after the first
-            // attempt.
-            mesh_id: done.found.unwrap_or_default(),
+            mesh_id,
             node_id,
         }))
     }
-}
-
-/// The inputs for judging the health of meshes that do not come from the replicated state.
-pub(crate) fn observer(node: &Node) -> Observer {
-    Observer { wall_ms: node.wall_ms(), knows_all_joins: node.has_reached(features::SERVICES) || !node.was_upgraded() }
 }
 
 impl handlers::Presence for Presence {
@@ -132,8 +125,6 @@ impl handlers::Presence for Presence {
         let ttl_ms = if ttl_ms == 0 { limits::PRESENCE_TTL_DEFAULT_MS } else { ttl_ms };
         let join = Join { mesh, node, ttl_ms, state_json };
         let principal = call.principal.clone();
-        self.node.require(features::ENGINES, call.deadline).await?;
-        self.node.reach_unless_upgraded(features::SERVICES, call.deadline).await;
         self.admit(call, attempt, ttl_ms, |view, lease_id| presence::join(view, &principal, lease_id, &join)).await
     }
 
@@ -157,7 +148,6 @@ impl handlers::Presence for Presence {
             services: list::try_convert("services", request.services)?,
         };
         let principal = call.principal.clone();
-        self.node.require(features::SERVICES, call.deadline).await?;
         let join = |view: &View, lease_id| start.decide(view, &principal, lease_id, self.node.wall_ms());
         self.admit(call, request.attempt, ttl_ms, join).await
     }
@@ -176,15 +166,13 @@ impl handlers::Presence for Presence {
         let (call, v1::ReportLinksRequest { attempt, node, token, links: reports }) = Call::open(request).await?;
         let reporter = Reporter { node, token };
         let reports = links(reports)?;
-        // The node must be present, so its Join has raised the feature level.
         let decide = |view: &View| {
-            let reported = presence::links::report_damped(view, &reporter, &reports, self.node.log_time_ms())?;
+            let reported = presence::links::report(view, &reporter, &reports, self.node.log_time_ms())?;
             Ok(Decision { write: reported.write, found: reported.unknown_peers })
         };
         let caller = call.caller(attempt)?;
-        let Executed { done, .. } =
-            change_with_result(self.node.as_ref(), caller, DependsOn::View, Keep::Found, decide).await?;
-        let unknown_peers = done.found.unwrap_or_default();
+        let mut done = change_with_result(self.node.as_ref(), caller, DependsOn::View, Keep::Found, decide).await?;
+        let unknown_peers = done.take_found()?;
         Ok(Response::new(v1::ReportLinksResponse { revision: done.revision, leader_id: self.node.id(), unknown_peers }))
     }
 
@@ -194,9 +182,6 @@ impl handlers::Presence for Presence {
     ) -> RpcResult<v1::WriteResponse> {
         let (call, v1::ReportRevisionRequest { attempt, node, token, revision, failure }) = Call::open(request).await?;
         let reporter = Reporter { node, token };
-        if failure.is_some() {
-            self.node.require(features::ENGINES, call.deadline).await?;
-        }
         let report = |view: &View| presence::report_revision(view, &reporter, revision, failure.as_deref());
         call.change(&self.node, attempt, report).await
     }
@@ -220,7 +205,7 @@ impl handlers::Presence for Presence {
         request: Request<v1::ShowMeshHealthRequest>,
     ) -> RpcResult<v1::ShowMeshHealthResponse> {
         let (call, v1::ShowMeshHealthRequest { read, mesh_id, mesh_name }) = Call::open(request).await?;
-        let observer = observer(&self.node);
+        let observer = Observer { wall_ms: self.node.wall_ms() };
         let permit = call.permit.clone();
         let show = move |view: &View| {
             let mesh = find(view, ItemKind::Mesh, "mesh_id", &mesh_id, &mesh_name)?;

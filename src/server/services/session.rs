@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use meshstore_api::{
     Error, Result, limits,
-    model::features,
     proto::v1::{
         CloseSessionRequest, CloseSessionResponse, KeepSessionRequest, KeepSessionResponse, OpenSessionRequest,
         OpenSessionResponse,
@@ -44,10 +43,6 @@ impl handlers::Session for Session {
                 "{principal} has {max} sessions open, which is the limit: close unused ones, or wait until they expire"
             );
             return Err(Error::Refused(reason).into());
-        }
-        // Raising the feature level rules out a downgrade, so it is done only if the cluster cannot be downgraded anyway.
-        if !self.node.has_reached(features::REQUESTS) && !self.node.may_go_back() {
-            self.node.reach_if_known(features::REQUESTS, call.deadline).await;
         }
         let session = self.node.open_session(call.principal, ttl_ms, call.deadline).await?;
         Ok(Response::new(OpenSessionResponse { session, ttl_ms }))

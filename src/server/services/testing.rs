@@ -4,7 +4,7 @@ use std::{io, path::Path, sync::Arc, time::Duration};
 
 use futures_util::future::{self, BoxFuture};
 use hyper_util::rt::TokioIo;
-use meshstore_api::model::Principal;
+use meshstore_api::{limits, model::Principal};
 use meshstore_node::{Faults, Parts, Running};
 use meshstore_platform::{
     Environment, Net,
@@ -17,12 +17,12 @@ use tonic::{
     service::Routes,
     transport::{Channel, Endpoint, Server},
 };
-use tower::{service_fn, util::MapRequestLayer};
+use tower::service_fn;
 
 use crate::{
     backup::Backups,
     execution::{audit::Trail, permissions::Authority, searches::Searches, transactions::Transactions},
-    middleware::authorise::Authorise,
+    middleware::{Middleware, authorise::Authorise, load_limits::LoadLimits},
     services::{self, documents::query_stats::QueryStats, handlers, insight},
 };
 
@@ -101,21 +101,19 @@ impl SingleNode {
 
     /// A new connection of somebody who may do everything.
     pub(super) async fn connect(&self) -> Channel {
-        self.serve(self.handlers.clone().routes()).await
+        self.serve(Authorise::new(None), Principal::Anonymous).await
     }
 
     /// A new connection of somebody who needs permissions.
     pub(super) async fn connect_as(&self, principal: Principal) -> Channel {
         let authority = Arc::new(Authority::new(self.running.node.clone()));
-        let named = MapRequestLayer::new(move |mut request: http::Request<axum::body::Body>| {
-            request.extensions_mut().insert(principal.clone());
-            request
-        });
-        let routes = self.handlers.clone().routes().into_axum_router();
-        self.serve(Routes::from(routes.layer(Authorise::new(Some(authority))).layer(named))).await
+        self.serve(Authorise::new(Some(authority)), principal).await
     }
 
-    async fn serve(&self, routes: Routes) -> Channel {
+    async fn serve(&self, authorise: Authorise, principal: Principal) -> Channel {
+        let load_limits = LoadLimits::new(limits::CALLS_PER_PRINCIPAL);
+        let routes = Arc::new(Middleware { authorise, ..Middleware::plain(load_limits, self.handlers.clone()) })
+            .routes(principal);
         let (client_io, server_io) = tokio::io::duplex(1 << 16);
         let server = Server::builder().add_routes(routes);
         tokio::spawn(server.serve_with_incoming(tokio_stream::iter([Ok::<_, io::Error>(server_io)])));

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use meshstore::environment::{Clock as _, clock::RealClock};
 use meshstore_dev::{Drift, NodeFaults};
+use meshstore_platform::{Clock as _, clock::RealClock};
 use meshstore_test_support::lasting::YEAR_MS;
 use rand::Rng;
 

@@ -9,7 +9,7 @@ use std::{
 };
 
 use meshstore::{
-    client::{AuditFilter, AuditOutcome, Declaration, Documents, Verified},
+    client::{AuditFilter, AuditOutcome, AuditVerification, Declaration, Documents},
     testing::Cluster,
 };
 use meshstore_check::run::compare_replicas;
@@ -68,7 +68,7 @@ fn orders(cluster: &Cluster) -> Documents {
 }
 
 /// Waits until all entries of the trail are sealed, and returns the result of the verification.
-async fn sealed(cluster: &Cluster, known_seal: &str) -> Verified {
+async fn sealed(cluster: &Cluster, known_seal: &str) -> AuditVerification {
     let client = cluster.client();
     until("the trail to be sealed", async || {
         let found = client.audit().verify(known_seal, |_| ()).await.ok()?;

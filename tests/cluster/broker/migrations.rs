@@ -5,8 +5,8 @@ use std::path::Path;
 use meshstore::{
     Error,
     client::{Declaration, Documents, IndexSpec},
-    model::migration::{Migration, MigrationState, NewMigration},
 };
+use meshstore_api::model::migration::{Migration, MigrationState, NewMigration};
 use meshstore_check::run::compare_replicas;
 use meshstore_test_support::processes::{run, text, until};
 use serde_json::{Value as Json, json};

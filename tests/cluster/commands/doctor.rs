@@ -7,7 +7,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use meshstore::security::issue::Authority;
+use meshstore_platform::security::issue::Authority;
 use meshstore_test_support::processes::{Cluster, Settings, json, run, text, until};
 use serde_json::Value;
 

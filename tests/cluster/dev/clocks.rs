@@ -5,13 +5,13 @@ use std::time::Duration;
 use meshstore::{
     Client,
     client::{AuditFilter, Declaration, DocumentRetention, Documents},
-    environment::{Clock, clock::RealClock},
-    model::{
-        history::{HistoryLimits, HistoryTarget},
-        mesh::{Message, Retention},
-    },
     testing::Cluster,
 };
+use meshstore_api::model::{
+    history::{HistoryLimits, HistoryTarget},
+    mesh::{Message, Retention},
+};
+use meshstore_platform::{Clock, clock::RealClock};
 use meshstore_test_support::processes::{run, until};
 use serde_json::json;
 

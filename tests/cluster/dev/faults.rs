@@ -11,10 +11,10 @@ use std::{
 use meshstore::{
     Client, Error,
     client::{Declaration, ReadMode},
-    environment::{Clock, clock::RealClock},
-    model::document::{FindAndUpdate, Modification},
     testing::Cluster,
 };
+use meshstore_api::model::document::{FindAndUpdate, Modification};
+use meshstore_platform::{Clock, clock::RealClock};
 use meshstore_test_support::processes::{run, until};
 use rand::{RngCore as _, SeedableRng as _, rngs::StdRng};
 use serde_json::json;

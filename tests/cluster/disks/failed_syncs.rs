@@ -2,13 +2,14 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use meshstore::{
-    Client,
+use meshstore::Client;
+use meshstore_api::error::Fault;
+use meshstore_platform::{
+    Environment,
     config::{Config, Flags},
-    environment::{Environment, disk::RealDisk},
-    error::Fault,
-    server,
+    disk::RealDisk,
 };
+use meshstore_server as server;
 use meshstore_test_support::{failing_disk::FailingDisk, ports::addresses};
 use tempfile::TempDir;
 

@@ -11,8 +11,10 @@ use std::{fs, io::Write as _, time::Duration};
 
 use flate2::{Compression, write::GzEncoder};
 use futures_util::{StreamExt as _, future::join_all};
-use meshstore::{environment::net, limits, proto::v1};
+use meshstore::proto::v1;
+use meshstore_api::limits;
 use meshstore_etcd::wire;
+use meshstore_platform::net;
 use meshstore_test_support::{
     processes::{EAGER, Node, Settings, http_get, until},
     skip,

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use meshstore::{
+use meshstore_node::{self as node, Faults, Parts};
+use meshstore_platform::{
+    Disk as _, Environment,
     config::{Config, Engine, Flags},
-    environment::{Disk as _, Environment, disk::OpenMode},
-    node::{self, Faults, Parts},
+    disk::OpenMode,
 };
 use meshstore_test_support::{
     keys::KeyFile,

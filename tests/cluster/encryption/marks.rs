@@ -8,17 +8,15 @@ use std::{
 };
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use meshstore::{
-    environment::{
-        Disk,
-        disk::{OpenMode, RealDisk},
-    },
-    storage::{
-        codec,
-        encryption::{self, FileKey},
-    },
-};
 use meshstore_api::proto::v1::{ServiceInfo, StartEngineRequest, presence_client::PresenceClient};
+use meshstore_platform::{
+    Disk,
+    disk::{OpenMode, RealDisk},
+};
+use meshstore_store::{
+    codec,
+    encryption::{self, FileKey},
+};
 use meshstore_test_support::{
     keys::KeyFile,
     processes::{Cluster, http_post},

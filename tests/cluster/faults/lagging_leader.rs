@@ -6,12 +6,12 @@ use std::{sync::Arc, time::Duration};
 use meshstore::{
     Error,
     client::{Declaration, ReadMode},
+};
+use meshstore_api::model::transaction::Transaction;
+use meshstore_node::{self as node, Faults, Parts, Request};
+use meshstore_platform::{
+    Environment,
     config::{Config, Flags},
-    environment::Environment,
-    model::transaction::Transaction,
-    node::{
-        Faults, Parts, Request, {self},
-    },
 };
 use meshstore_test_support::{
     lag::Lag,
@@ -102,8 +102,9 @@ async fn a_change_that_was_decided_in_an_earlier_term_is_refused() {
     running.node.can_be_read().await.unwrap();
     let deadline = Instant::now() + PATIENT;
     let term = running.node.catch_up(deadline).await.unwrap().expect("it leads");
-    let propose =
-        |term| running.node.propose_in(Some(term), Request::own(Vec::new(), Transaction::default()), deadline);
+    let propose = |term| {
+        running.node.propose(Request { term: Some(term), ..Request::own(Vec::new(), Transaction::default()) }, deadline)
+    };
     let refused = propose(term - 1).await.unwrap_err();
     assert!(refused.is_retryable() && !refused.may_have_applied(), "{refused}");
     propose(term).await.unwrap();

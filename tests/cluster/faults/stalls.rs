@@ -10,19 +10,19 @@ use std::{
 
 use meshstore::{
     Error,
-    config::{Config, Flags},
-    environment::{
-        Environment,
-        disk::{Disk, File, OpenMode},
-    },
-    model::Position,
     proto::v1::{
         GetStateRequest, PutStateRequest, StatusRequest, cluster_client::ClusterClient, mesh_client::MeshClient,
     },
-    raft::state_machine::Observer,
-    server,
-    state::Commit,
 };
+use meshstore_api::model::Position;
+use meshstore_core::Commit;
+use meshstore_platform::{
+    Environment,
+    config::{Config, Flags},
+    disk::{Disk, File, OpenMode},
+};
+use meshstore_raft::state_machine::Observer;
+use meshstore_server as server;
 use meshstore_test_support::processes::{Cluster, Settings, binary, http_get, until};
 use tokio::{
     runtime::{Builder, Handle, Runtime},
@@ -332,7 +332,7 @@ async fn a_caller_with_too_many_calls_in_flight_gets_a_retry_after() {
         get().await.err().filter(|error| matches!(error, Error::ResourceExhausted { .. }))
     })
     .await;
-    let Error::ResourceExhausted { reason, retry_after_ms: 100 } = &refused else { panic!("{refused}") };
+    let Error::ResourceExhausted { reason, retry_after_ms: 100, .. } = &refused else { panic!("{refused}") };
     assert!(reason.contains("anonymous has 1 calls in progress"), "{reason}");
     gate.set(false);
     waits.await.unwrap();

@@ -9,14 +9,9 @@ use std::{
 use meshstore::{
     Client, Error,
     client::{Declaration, Event, Keys, ReadMode, Target, Watch, Watched},
-    proto::{
-        error_from_status,
-        v1::{
-            watch_client::WatchClient,
-            {self},
-        },
-    },
+    proto::v1::{self, watch_client::WatchClient},
 };
+use meshstore_api::proto::error_from_status;
 use meshstore_test_support::processes::{Cluster, EAGER, Settings, until};
 use serde_json::json;
 use tokio::{sync::watch, task::JoinHandle};

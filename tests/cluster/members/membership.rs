@@ -12,8 +12,8 @@ use meshstore::{
     Client, Error,
     client::MemberStatus,
     proto::v1::{IdentifyRequest, JoinRequest, peer_client::PeerClient},
-    raft::network::identity::{Identity, from_hex, hex},
 };
+use meshstore_raft::network::identity::{Identity, from_hex, hex};
 use meshstore_test_support::{
     ports::addresses,
     processes::{Cluster, EAGER, Settings, until},

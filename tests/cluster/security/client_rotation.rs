@@ -10,9 +10,9 @@ use std::{
 use meshstore::{
     Client, Error,
     client::{Builder, Event, Isolation, Keys, Principal, Target, Tls, Watch},
-    model::millis,
-    security::issue::{Authority, Issued},
 };
+use meshstore_api::model::millis;
+use meshstore_platform::security::issue::{Authority, Issued};
 use meshstore_test_support::processes::{binary, text, until};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use meshstore::config::{Cluster, Config, Flags};
+use meshstore_platform::config::{Cluster, Config, Flags};
 
 use super::assert_outcomes;
 

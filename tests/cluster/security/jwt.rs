@@ -7,11 +7,10 @@ use http::{HeaderMap, header::AUTHORIZATION};
 use meshstore::{
     Client,
     client::{Tls, mailbox::OutgoingMessage},
-    environment::net::Proof,
     proto::v1,
-    security::Security,
 };
 use meshstore_etcd::wire;
+use meshstore_platform::{net::Proof, security::Security};
 use meshstore_test_support::processes::{run, until};
 use serde_json::{Value, json};
 use tonic::{Code, Status};

@@ -5,11 +5,13 @@ use std::{fs, sync::Arc, time::Duration};
 use meshstore::{
     Client,
     client::Tls,
-    environment::net::{Net, RealNet, to_node::to_node},
     proto::v1::{self, mesh_client::MeshClient, policy_client::PolicyClient, watch_client::WatchClient},
-    security::Callers,
 };
 use meshstore_etcd::wire::{self, watch_request::RequestUnion};
+use meshstore_platform::{
+    net::{Net, RealNet, to_node::to_node},
+    security::Callers,
+};
 use meshstore_test_support::processes::{Settings, json, run, text, until};
 use rcgen::{BasicConstraints, CustomExtension, DnType, IsCa, KeyUsagePurpose, SanType};
 use tonic::{

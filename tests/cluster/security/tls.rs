@@ -14,13 +14,11 @@ use std::{
 use meshstore::{
     Client, Error,
     client::{Keys, Target, Tls},
-    config::Flags,
-    environment::Environment,
-    model::audit::AuditFilter,
     proto::v1::{GetStateRequest, IdentifyRequest, mesh_client::MeshClient, peer_client::PeerClient},
-    security::Security,
 };
+use meshstore_api::model::audit::AuditFilter;
 use meshstore_platform::config;
+use meshstore_platform::{Environment, config::Flags, security::Security};
 use meshstore_test_support::processes::{Cluster, Settings, binary, until};
 use tonic::{
     Code,

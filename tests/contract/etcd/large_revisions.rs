@@ -2,7 +2,7 @@
 //! history.
 
 use meshstore::client::{Event, Set, Value, Watch};
-use meshstore::model::watch::{Change, Keys, Target};
+use meshstore_api::model::watch::{Change, Keys, Target};
 use meshstore_etcd::wire::{self, WatchCreateRequest, path};
 use meshstore_test_support::nodes::Nodes;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};

@@ -5,8 +5,8 @@ mod large_revisions;
 mod users;
 
 use futures_util::{StreamExt as _, future::join_all, stream};
-use meshstore::{
-    client::{AuditFilter, Event, Isolation, NamespaceSettings, Set, Value},
+use meshstore::client::{AuditFilter, Event, Isolation, NamespaceSettings, Set, Value};
+use meshstore_api::{
     limits,
     model::watch::{Change, Keys, Target},
 };

@@ -6,10 +6,10 @@ use meshstore::{
     Client, Error, Storage,
     backends::{Embedded, Memory},
     client::Version,
-    config::{Config, Flags},
     contract::{CreateNamespaceOptions, ListOptions, NamespaceSettings, Remote, SetEntry, Value},
-    model::Principal,
 };
+use meshstore_api::model::Principal;
+use meshstore_platform::config::{Config, Flags};
 use meshstore_test_support::nodes::Nodes;
 
 use super::{Through, cases, storage_tests};

@@ -8,8 +8,8 @@ use meshstore::{
         Condition, DeleteResult, Deletion, Entry, KeyFilter, NamespaceChange, NamespaceSettings, PageRequest, Set,
         Value, Version,
     },
-    limits,
 };
+use meshstore_api::limits;
 use tokio::task::JoinSet;
 
 use super::{
@@ -94,7 +94,7 @@ pub async fn the_default_namespace_always_exists(storage: &Through) {
     assert_eq!(invalid_field(namespaces.delete("default", true).await), "namespace");
     assert_eq!(invalid_field(namespaces.delete("", true).await), "namespace");
     let exists = namespaces.create("default", "", NamespaceSettings::default()).await;
-    assert_eq!(exists.unwrap_err(), Error::AlreadyExists { kind: "namespace", name: "default".into() });
+    assert_eq!(exists.unwrap_err(), Error::already_exists("namespace", "default"));
     assert!(named.delete(&key).await.unwrap());
 }
 
@@ -149,7 +149,7 @@ pub async fn deleting_a_missing_key_is_not_an_error(storage: &Through) {
 
 pub async fn an_existing_value_is_overwritten_only_if_allowed(storage: &Through) {
     let (name, kv) = namespace(storage).await;
-    let exists = Error::AlreadyExists { kind: "value", name: in_namespace("first", &name) };
+    let exists = Error::already_exists("value", in_namespace("first", &name));
     assert_eq!(kv.set(Set::new("first", json("2")).create()).await.unwrap_err(), exists);
     assert_eq!(kv.get("first").await.unwrap().value, json("1"));
     assert_eq!(kv.set(Set::new("second", json("2")).create()).await.unwrap().version, 1);
@@ -262,7 +262,7 @@ pub async fn several_values_are_read_at_one_revision(storage: &Through) {
 pub async fn a_batch_write_is_atomic(storage: &Through) {
     let (name, kv) = namespace(storage).await;
     let sets = |last: Set| vec![Set::new("a", json("1")), Set::new("b", json("2")), last];
-    let exists = Error::AlreadyExists { kind: "value", name: in_namespace("first", &name) };
+    let exists = Error::already_exists("value", in_namespace("first", &name));
     assert_eq!(kv.set_many(sets(Set::new("first", json("2")).create())).await.unwrap_err(), exists);
     unmet(kv.set_many(sets(Set::new("first", json("2")).only_if(Condition::Version(7)))).await);
     assert_eq!(invalid_field(kv.set_many(sets(Set::new("c", json("{")))).await), "value");
@@ -375,7 +375,7 @@ pub async fn a_namespace_is_created_shown_listed_and_modified(storage: &Through)
     assert_eq!((shown.settings, shown.metadata.value.as_str()), (settings, r#"{"owner": "billing"}"#));
     assert_eq!((shown.metadata.mod_revision, shown.entries, shown.bytes), (written, 0, 0));
     let again = namespaces.create(&name, "", NamespaceSettings::default()).await;
-    assert_eq!(again.unwrap_err(), Error::AlreadyExists { kind: "namespace", name: name.clone() });
+    assert_eq!(again.unwrap_err(), Error::already_exists("namespace", name.clone()));
     let change = NamespaceChange { max_bytes: Some(0), ..NamespaceChange::default() };
     namespaces.modify(&name, change).await.unwrap();
     let change = NamespaceChange { metadata: Some("{}".into()), ..NamespaceChange::default() };

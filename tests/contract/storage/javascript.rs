@@ -309,7 +309,7 @@ impl Storage for Package {
         Ok(StorageStatus { healthy, entries, bytes, namespaces, capacity })
     }
 
-    async fn begin_transaction(&self, options: BeginTransactionOptions) -> Result<Begun> {
+    async fn begin_transaction(&self, options: BeginTransactionOptions) -> Result<TransactionStart> {
         let isolation = match options.isolation {
             Isolation::Serializable => "serializable",
             Isolation::ReadCommitted => "read-committed",
@@ -318,7 +318,7 @@ impl Storage for Package {
         let arguments = json!({ "isolation": isolation, "timeoutMs": options.timeout.map(milliseconds) });
         let begun = self.call(transactions(), "begin", json!([arguments])).await?;
         let expires_in = Duration::from_millis(number(&begun["expiresInMs"]));
-        Ok(Begun { id: text(&begun["transactionId"]), revision: number(&begun["revision"]), expires_in })
+        Ok(TransactionStart { id: text(&begun["transactionId"]), revision: number(&begun["revision"]), expires_in })
     }
 
     async fn commit(&self, transaction: &str) -> Result<u64> {

@@ -9,8 +9,8 @@ use meshstore::{
         SetEntry, SetManyOptions, SetMetadataOptions, Value,
         transfer::{Exported, Failure, IfExists, Imported, copy_namespace, export, import},
     },
-    limits,
 };
+use meshstore_api::limits;
 
 use super::{super::cases::unique, Through};
 

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use meshstore::{model::Position, state::Commit};
+use meshstore_api::model::Position;
+use meshstore_core::Commit;
 
 use super::Report;
 use crate::ledger::Event;

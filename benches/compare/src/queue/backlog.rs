@@ -11,8 +11,8 @@ use bytes::Bytes;
 use meshstore::{
     Client,
     client::mailbox::{Delivery, Mail, Mailbox},
-    limits::CLAIM_MAX_MS,
 };
+use meshstore_api::limits::CLAIM_MAX_MS;
 use rand::Rng;
 use tokio::time::{Instant, sleep, timeout};
 

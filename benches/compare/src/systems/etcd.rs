@@ -110,7 +110,7 @@ impl Etcd {
         let mut client = self.client(0)?.leader;
         for part in parts(keys, value_bytes) {
             let puts: Vec<_> = part.map(|n| TxnOp::put(key(n), value(n, value_bytes), None)).collect();
-            for puts in puts.chunks(meshstore::limits::ETCD_OPERATIONS) {
+            for puts in puts.chunks(meshstore_api::limits::ETCD_OPERATIONS) {
                 client.txn(Txn::new().and_then(puts)).await?;
             }
         }

@@ -27,6 +27,8 @@ use meshstore::{
         Remote,
         transfer::{self, IfExists},
     },
+};
+use meshstore_api::{
     limits::{WATCH_PROGRESS_MAX_MS, WATCHES_PER_CONNECTION},
     model::{
         ReadMode,

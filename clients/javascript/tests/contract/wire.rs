@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use meshstore::{Error, client::Stored, contract::*, model::kind};
+use meshstore::{Cause, Error, client::Stored, contract::*};
+use meshstore_api::model::kind;
 use serde_json::{Value as Json, json};
 
 pub(super) fn bigint(number: u64) -> Json {
@@ -166,11 +167,12 @@ pub(super) fn error(json: &Json) -> Error {
             Error::InvalidArgument { field, value: detail("value"), rule: detail("rule") }
         }
         "NotFound" => Error::NotFound { kind: kind::known(&detail("kind")), name: detail("name") },
-        "AlreadyExists" => Error::AlreadyExists { kind: kind::known(&detail("kind")), name: detail("name") },
+        "AlreadyExists" => Error::already_exists(kind::known(&detail("kind")), detail("name")),
         "Refused" => Error::Refused(detail("text")),
         "ConditionFailed" => Error::ConditionFailed(detail("text")),
         "TransactionAborted" => Error::TransactionAborted(detail("text")),
         "QuotaExceeded" => Error::ResourceExhausted {
+            cause: Cause::Overloaded,
             reason: detail("text"),
             retry_after_ms: detail("retry_after_ms").parse().unwrap(),
         },

@@ -1,6 +1,7 @@
 //! Checks reads of messages: whole, chunk by chunk, and in lists.
 
 use super::*;
+use meshstore_api::proto::ReadResponse;
 
 impl Case {
     /// Asserts that a message and its full content match the model.
@@ -12,7 +13,7 @@ impl Case {
         let whole = &kept.message.content;
         assert_eq!((told.size, told.crc32c), (whole.len() as u64, crc32c::crc32c(whole)));
         let header = read_header(ReadStamp { revision: view.revision(), age_ms: 2 }, 3);
-        let first = sent(&v1::ReadLargeMessageResponse::from((header, stored.clone())));
+        let first = sent(&v1::ReadLargeMessageResponse::with_header(header, stored.clone()));
         assert_eq!(frames::first_frame(first), Ok((header, stored.clone())));
         let mut joined = Vec::new();
         for number in 0..told.chunks {

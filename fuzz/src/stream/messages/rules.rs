@@ -2,6 +2,7 @@
 //! delete nothing that is still needed, and must eventually go idle.
 
 use super::*;
+use meshstore_api::proto::ReadResponse;
 
 /// A sweep must go idle within this many steps on a store this small.
 const SWEEP_STEPS: usize = 500;
@@ -40,7 +41,7 @@ impl Case {
         loop {
             let listed = retention::list(&page).and_then(|list| list.read(&view)).expect("a page");
             let header = read_header(ReadStamp { revision: listed.revision, age_ms: 2 }, 3);
-            let answer = sent(&v1::ListRetentionResponse::from((header, listed.clone())));
+            let answer = sent(&v1::ListRetentionResponse::with_header(header, listed.clone()));
             assert_eq!(Page::<(String, Stored<Retention>)>::try_from(answer).as_ref(), Ok(&listed));
             found.extend(listed.items.into_iter().map(|(mailbox, stored)| (mailbox, stored.value)));
             page.cursor = listed.next_cursor;

@@ -35,6 +35,3 @@ pub struct TransactionStart {
     /// The timeout.
     pub expires_in: Duration,
 }
-
-#[doc(hidden)] // Released name.
-pub use self::TransactionStart as Begun;

@@ -96,6 +96,3 @@ pub struct Holder {
     /// When the lock was taken, in milliseconds since 1970.
     pub since_ms: u64,
 }
-
-#[doc(hidden)] // Released name.
-pub use self::Renewals as Kept;

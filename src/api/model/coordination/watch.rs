@@ -271,6 +271,3 @@ pub struct WatchRequest {
     /// Whether to include previous values.
     pub previous: bool,
 }
-
-#[doc(hidden)] // Released name.
-pub use self::WatchMessage as Told;

@@ -394,6 +394,3 @@ impl Document {
         stored_json::Json::of(self.json.as_str()).parse()
     }
 }
-
-#[doc(hidden)] // Released name.
-pub use self::check_filter_given as check_said;

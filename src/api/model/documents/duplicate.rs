@@ -1,8 +1,6 @@
 //! The details of a duplicate-key error: the values that a refused document shares with another.
 //!
-//! [`Error::AlreadyExists`] has only a kind and a name, and neither its fields nor [`Error::duplicate`] can change,
-//! since they are released. So the name carries the details, in a form that is both human-readable and parseable. On
-//! the wire the details are also `ErrorInfo` metadata, which clients in other languages use.
+//! Programs read them from [`Error::duplicate`], or from the metadata of `ErrorInfo`. The error's name repeats them for people:
 //!
 //! ```text
 //! o3 in shop.orders
@@ -10,9 +8,7 @@
 //! o3, which has the same in the unique index note_1 of shop.orders: ["note"]          without the values
 //! ```
 
-use std::collections::BTreeMap;
-
-use serde_json::{Value, value::RawValue};
+use serde_json::Value;
 
 use crate::{
     Error,
@@ -39,63 +35,29 @@ pub struct Duplicate {
 impl Duplicate {
     /// The error for an id that is taken.
     pub fn id_error(collection: &str, id: &str) -> Error {
-        Error::AlreadyExists { kind: kind::DOCUMENT, name: format!("{id} in {collection}") }
+        let values = vec![Value::from(id).to_string()];
+        Self { collection: collection.into(), fields: vec![ID.into()], values }.error(format!("{id} in {collection}"))
     }
 
     /// The error for a collision with the document `holder`, which has these values in the unique index `index`.
-    pub fn index_error(&self, index: &str, holder: &str) -> Error {
-        let Self { collection, fields, values } = self;
+    pub fn index_error(mut self, index: &str, holder: &str) -> Error {
+        if self.values.iter().map(String::len).sum::<usize>() > MAX_VALUE_BYTES {
+            self.values.clear();
+        }
+        let Self { collection, fields, values } = &self;
         let member = |(field, value): (&String, &String)| format!("{}:{value}", Value::from(field.as_str()));
-        let details = match values.iter().map(String::len).sum() {
-            1..=MAX_VALUE_BYTES => {
-                format!("{{{}}}", fields.iter().zip(values).map(member).collect::<Vec<_>>().join(","))
-            }
-            _ => Value::from(fields.as_slice()).to_string(),
+        let details = match values.is_empty() {
+            true => Value::from(fields.as_slice()).to_string(),
+            false => format!("{{{}}}", fields.iter().zip(values).map(member).collect::<Vec<_>>().join(",")),
         };
         let rest = format!(", which has the same in the unique index {index} of {collection}: {details}");
         // The details are last, and would be lost if the name were truncated on its way to the caller.
-        let name = shortened(holder, MAX_NAME_BYTES.saturating_sub(rest.len())) + &rest;
-        Error::AlreadyExists { kind: kind::DOCUMENT, name }
+        self.error(shortened(holder, MAX_NAME_BYTES.saturating_sub(rest.len())) + &rest)
     }
 
-    /// Parses the name of an `AlreadyExists` error. It searches from the end, since ids and index names may contain the
-    /// separators.
-    fn parse(name: &str) -> Option<Self> {
-        if let Some((id, collection)) = name.rsplit_once(" in ").filter(|(_, collection)| is_collection(collection)) {
-            let values = vec![Value::from(id).to_string()];
-            return Some(Self { collection: collection.into(), fields: vec![ID.into()], values });
-        }
-        name.rmatch_indices(" of ").find_map(|(at, separator)| {
-            let (collection, details) = name.get(at + separator.len()..)?.split_once(": ")?;
-            let (fields, values) = match serde_json::from_str(details) {
-                Ok(fields) => (fields, vec![]),
-                Err(_) => members(details)?,
-            };
-            is_collection(collection).then(|| Self { collection: collection.into(), fields, values })
-        })
+    fn error(self, name: String) -> Error {
+        Error::AlreadyExists { kind: kind::DOCUMENT, name, duplicate: Some(Box::new(self)) }
     }
-}
-
-impl Error {
-    /// The collection, fields and values, if a document was refused because its id or a unique value is taken.
-    pub fn duplicate(&self) -> Option<Duplicate> {
-        match self {
-            Self::AlreadyExists { kind: kind::DOCUMENT, name } => Duplicate::parse(name),
-            _ => None,
-        }
-    }
-}
-
-fn is_collection(name: &str) -> bool {
-    name.contains('.') && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
-}
-
-/// The member names and raw values of a JSON object, in source order.
-fn members(object: &str) -> Option<(Vec<String>, Vec<String>)> {
-    let mut members = Vec::from_iter(serde_json::from_str::<BTreeMap<String, &RawValue>>(object).ok()?);
-    // The raw values borrow from the text, so their addresses give the original order.
-    members.sort_by_key(|(_, value)| value.get().as_ptr());
-    Some(members.into_iter().map(|(name, value)| (name, value.get().to_owned())).unzip())
 }
 
 #[cfg(test)]
@@ -110,7 +72,8 @@ mod tests {
     fn duplicate_details_survive_the_wire_with_a_maximum_length_id() {
         let values = vec![Value::from("v".repeat(MAX_VALUE_BYTES - 2)).to_string()];
         let duplicate = Duplicate { collection: "shop.users".into(), fields: vec!["email".into()], values };
-        let status = tonic::Status::from(duplicate.index_error("email_1", &"i".repeat(crate::limits::KEY_BYTES)));
+        let status =
+            tonic::Status::from(duplicate.clone().index_error("email_1", &"i".repeat(crate::limits::KEY_BYTES)));
         assert_eq!(Error::from(status).duplicate(), Some(duplicate));
     }
 
@@ -121,9 +84,10 @@ mod tests {
             let known = Duplicate { collection: "shop.users".into(), fields, values: vec![Value::from(value).to_string(), "1.5".into()] };
             let unknown = Duplicate { values: vec![], ..known.clone() };
             let by_id = Duplicate { fields: vec![ID.into()], values: vec![Value::from(id.as_str()).to_string()], ..known.clone() };
-            prop_assert_eq!(known.index_error(&index, &id).duplicate(), Some(known));
-            prop_assert_eq!(unknown.index_error(&index, &id).duplicate(), Some(unknown));
-            prop_assert_eq!(Duplicate::id_error("shop.users", &id).duplicate(), Some(by_id));
+            let received = |error: Error| Error::from(tonic::Status::from(error)).duplicate();
+            prop_assert_eq!(received(known.clone().index_error(&index, &id)), Some(known));
+            prop_assert_eq!(received(unknown.clone().index_error(&index, &id)), Some(unknown));
+            prop_assert_eq!(received(Duplicate::id_error("shop.users", &id)), Some(by_id));
         }
     }
 }

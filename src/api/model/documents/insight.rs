@@ -262,9 +262,6 @@ pub struct Archive {
     pub bytes: u64,
 }
 
-#[doc(hidden)] // Released name.
-pub use self::RetentionStatus as Retained;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,6 +1,20 @@
 //! Schema migrations: versioned changes to the collections of a service, and how to undo them.
 //!
-//! The documentation for users is that of `meshstore::model::migration`, in `src/exports/model.rs`.
+//! ```yaml
+//! description: people are called by one name
+//! up:
+//!   - renameField: {collection: users, from: mail, to: email}
+//!   - addField: {collection: users, field: name, rules: {type: string}, using: {template: "{first} {last}"}}
+//!   - dropField: {collection: users, field: first}
+//!   - changeField: {collection: users, field: age, rules: {type: integer, minimum: 0}}      # "42" becomes 42
+//!   - addIndex: {collection: users, fields: [email], unique: true}
+//!   - update: {collection: users, filter: {role: root}, update: {$set: {role: admin}}}
+//! down:
+//!   - ...                            # or, for what cannot be undone, `down: irreversible`
+//! ```
+//!
+//! Further changes are `createCollection`, `renameCollection`, `dropCollection`, `setSchema`, `addCheck`, `dropCheck` and
+//! `dropIndex`.
 
 use std::collections::BTreeMap;
 

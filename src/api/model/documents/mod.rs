@@ -5,5 +5,4 @@ pub mod document;
 pub mod duplicate;
 pub mod insight;
 pub mod migration;
-pub mod migration_v1;
 pub mod schema;

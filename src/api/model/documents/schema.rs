@@ -1,6 +1,21 @@
 //! The schema of a collection, which its owner declares: types, constraints and foreign keys that its documents must satisfy.
 //!
-//! The documentation for users is that of `meshstore::model::schema`, in `src/exports/model.rs`.
+//! ```yaml
+//! level: strict                      # or warn: violations are accepted and logged; or off
+//! closed: true                       # no other fields
+//! primaryKey: email                  # its value is the document's id
+//! ownerField: email                  # callers who do not administer the collection see only their own documents
+//! fields:
+//!   email:   {type: string, required: true, maxLength: 200, pattern: "@"}
+//!   name:    {type: string, unique: true}
+//!   role:    {enum: [admin, user], default: user}
+//!   team_id: {references: teams, onDelete: setNull}
+//!   address.city: {type: string}
+//! checks:
+//!   - {name: dates, that: starts_at <= ends_at}
+//!   - {name: adults, that: age >= 18}
+//!   - {name: admins have names, filter: {$or: [{role: user}, {name: {$exists: true}}]}}
+//! ```
 
 use std::collections::BTreeMap;
 

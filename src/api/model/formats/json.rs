@@ -34,12 +34,6 @@ pub fn one_line(text: &str) -> String {
     text.replace(['\n', '\r'], " ")
 }
 
-#[doc(hidden)] // Released name.
-pub use self::{
-    describe_error as told, describe_error_in as told_in, locate_error as told_of_line,
-    locate_error_in as told_of_line_in,
-};
-
 #[cfg(test)]
 mod tests {
     use super::*;

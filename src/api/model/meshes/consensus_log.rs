@@ -163,6 +163,3 @@ pub struct ProposalPosition {
 
 /// An entry of a group's log, with its revisions and times.
 pub type StoredEntry = Stored<LogEntry>;
-
-#[doc(hidden)] // Released name.
-pub use self::ProposalPosition as Placed;

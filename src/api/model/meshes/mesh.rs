@@ -287,6 +287,3 @@ impl Transaction {
         self.change(Change::Delete(record))
     }
 }
-
-#[doc(hidden)] // Released name.
-pub use self::UploadHeader as Announced;

@@ -564,9 +564,6 @@ impl fmt::Display for JoinPolicy {
     }
 }
 
-#[doc(hidden)] // Released name.
-pub use self::KeepExisting as Kept;
-
 #[cfg(test)]
 mod tests {
     use super::*;

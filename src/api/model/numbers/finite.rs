@@ -206,9 +206,6 @@ impl SerializeMap for FloatChecker {
     }
 }
 
-#[doc(hidden)] // Released name.
-pub use self::NonFiniteNumber as Wrong;
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;

@@ -290,6 +290,3 @@ impl AuditFilter {
         self.since_ms.is_none_or(|since| until_ms >= since) && self.until_ms.is_none_or(|until| from_ms < until)
     }
 }
-
-#[doc(hidden)] // Released name.
-pub use self::AuditVerification as Verified;

@@ -426,9 +426,6 @@ fn denial_message(principal: &Principal, missing: &Rule) -> String {
     format!("{principal} may not {verb} {subject}; its administrator can allow it: {command}")
 }
 
-#[doc(hidden)] // Released name.
-pub use self::{EffectiveRule as Held, PolicyExplanation as Explained};
-
 #[cfg(test)]
 mod tests {
     use super::*;

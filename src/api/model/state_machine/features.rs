@@ -131,9 +131,6 @@ pub fn check_known(reached: u32) -> Result<(), Fault> {
     )))
 }
 
-#[doc(hidden)] // Released name.
-pub use self::describe_level as brought;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,6 +1,13 @@
 //! Filters: trees of conditions on the fields of values, and their JSON form.
 //!
-//! The documentation for users is that of `meshstore::model::filter`, in `src/exports/model.rs`.
+//! ```json
+//! [ {"field": "age", "operator": "gte", "value": 18},
+//!   {"or": [ {"field": "$key", "operator": "startsWith", "value": "user:"},
+//!            {"not": {"field": "address.city", "operator": "in", "value": ["Rome", "Oslo"]}} ]} ]
+//! ```
+//!
+//! A list means that all its conditions hold. `docs/reference/filters.md` documents the operators and the notation
+//! for fields. The operand of a condition is kept as the original JSON text, so that no number is rounded.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 

@@ -62,6 +62,7 @@ impl v1::RequestCollectionRequest {
             settings: settings.map(|settings| settings.or(CollectionSettings::default()).into()),
             indexes: indexes.map(|indexes| v1::DocumentIndexes { indexes: list::convert(indexes) }),
             exactly,
+            update_mask: Vec::new(),
         }
     }
 
@@ -167,7 +168,17 @@ impl v1::UpdateRequest {
         let Modification { filter: filter_json, update: update_json, upsert, limit, if_revision, .. } = modification;
         let service = service.to_owned();
         let collection = collection.to_owned();
-        Self { attempt: None, service, collection, filter_json, update_json, upsert, limit, if_revision }
+        Self {
+            attempt: None,
+            service,
+            collection,
+            filter_json,
+            update_json,
+            upsert,
+            limit,
+            if_revision,
+            ..Self::default()
+        }
     }
 
     /// The modification in the request. A document inserted by an upsert gets the id `new_id`.

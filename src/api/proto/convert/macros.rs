@@ -54,9 +54,10 @@ macro_rules! try_convert_struct {
     };
 }
 
-/// For enums whose variants have the same names on both sides: `From` to the wire, and `from_wire` back.
+/// For enums whose variants have the same names on both sides: `From` to the wire, and `from_wire` back. `without` names
+/// a variant that only the wire has.
 macro_rules! convert_enum {
-    ($model:ident <=> $wire:ty { $($variant:ident),* $(,)? }) => {
+    ($model:ident <=> $wire:ty { $($variant:ident),* $(,)? } $(without $other:ident)?) => {
         impl From<$model> for $wire {
             fn from(value: $model) -> Self {
                 match value {
@@ -70,7 +71,7 @@ macro_rules! convert_enum {
             fn from_wire(number: i32) -> Option<Self> {
                 match <$wire>::try_from(number).ok()? {
                     $(<$wire>::$variant => Some(Self::$variant),)*
-                    <$wire>::Unspecified => None,
+                    <$wire>::Unspecified $(| <$wire>::$other)? => None,
                 }
             }
         }

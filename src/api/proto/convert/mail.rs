@@ -1,6 +1,6 @@
 //! Conversions of mail: envelopes, transactions, subscriptions and reports.
 
-use super::{decode_page, latest, list, required, v1};
+use super::{decode_page, list, required, v1};
 use crate::{
     Error, Result,
     model::{
@@ -66,7 +66,7 @@ impl v1::CommitMailRequest {
     /// Builds the request for a transaction whose claims belong to `mailbox`. If `mesh` is not empty, the receivers are
     /// node names in that mesh.
     pub fn new(mailbox: String, mesh: String, MailTransaction { claims, mail, transaction }: MailTransaction) -> Self {
-        let v1::TransactRequest { attempt, preconditions, changes, unchanged } = transaction.into();
+        let v1::TransactRequest { attempt, preconditions, changes, unchanged, .. } = transaction.into();
         let claims = list::convert(claims);
         Self { attempt, mailbox, claims, mail: list::convert(mail), mesh, preconditions, changes, unchanged }
     }
@@ -78,69 +78,69 @@ impl TryFrom<v1::CommitMailRequest> for MailTransaction {
     fn try_from(request: v1::CommitMailRequest) -> Result<Self> {
         let v1::CommitMailRequest { claims, mail, preconditions, changes, unchanged, .. } = request;
         let transaction =
-            Transaction::try_from(v1::TransactRequest { attempt: None, preconditions, changes, unchanged })?;
+            Transaction::try_from(v1::TransactRequest { preconditions, changes, unchanged, ..Default::default() })?;
         Ok(Self { claims: list::convert(claims), mail: list::try_convert("mail", mail)?, transaction })
     }
 }
 
-impl From<ClaimedMail> for latest::Delivery {
+impl From<ClaimedMail> for v1::Delivery {
     fn from(ClaimedMail { claimed, envelope }: ClaimedMail) -> Self {
-        Self { envelope: to_wire(envelope), ..v1::Delivery::from(claimed).into() }
+        Self { envelope: to_wire(envelope), ..v1::Delivery::from(claimed) }
     }
 }
 
-impl TryFrom<latest::Delivery> for ClaimedMail {
+impl TryFrom<v1::Delivery> for ClaimedMail {
     type Error = Error;
 
-    fn try_from(mut delivery: latest::Delivery) -> Result<Self> {
+    fn try_from(mut delivery: v1::Delivery) -> Result<Self> {
         let envelope = from_wire(delivery.envelope.take());
-        Ok(Self { claimed: v1::Delivery::from(delivery).try_into()?, envelope })
+        Ok(Self { claimed: delivery.try_into()?, envelope })
     }
 }
 
-impl From<DeadMail> for latest::DeadLetter {
+impl From<DeadMail> for v1::DeadLetter {
     fn from(DeadMail { dead_letter, envelope }: DeadMail) -> Self {
-        Self { envelope: to_wire(envelope), ..v1::DeadLetter::from(dead_letter).into() }
+        Self { envelope: to_wire(envelope), ..v1::DeadLetter::from(dead_letter) }
     }
 }
 
-impl TryFrom<latest::DeadLetter> for DeadMail {
+impl TryFrom<v1::DeadLetter> for DeadMail {
     type Error = Error;
 
-    fn try_from(mut dead_letter: latest::DeadLetter) -> Result<Self> {
+    fn try_from(mut dead_letter: v1::DeadLetter) -> Result<Self> {
         let envelope = from_wire(dead_letter.envelope.take());
-        Ok(Self { dead_letter: v1::DeadLetter::from(dead_letter).try_into()?, envelope })
+        Ok(Self { dead_letter: dead_letter.try_into()?, envelope })
     }
 }
 
-impl From<MailboxReport> for latest::MailboxStatus {
+impl From<MailboxReport> for v1::MailboxStatus {
     fn from(MailboxReport { status, blocked, discarded }: MailboxReport) -> Self {
-        Self { blocked, discarded: Some(discarded.into()), ..v1::MailboxStatus::from(status).into() }
+        Self { blocked, discarded: Some(discarded.into()), ..v1::MailboxStatus::from(status) }
     }
 }
 
-impl From<latest::MailboxStatus> for MailboxReport {
-    fn from(status: latest::MailboxStatus) -> Self {
+impl From<v1::MailboxStatus> for MailboxReport {
+    fn from(status: v1::MailboxStatus) -> Self {
         let blocked = status.blocked;
         let discarded = status.discarded.map(Into::into).unwrap_or_default();
-        Self { status: v1::MailboxStatus::from(status).into(), blocked, discarded }
+        Self { status: status.into(), blocked, discarded }
     }
 }
 
-impl From<TotalsReport> for latest::MailboxTotals {
+impl From<TotalsReport> for v1::MailboxTotals {
     fn from(TotalsReport { totals, discarded }: TotalsReport) -> Self {
-        Self { discarded: Some(discarded.into()), ..v1::MailboxTotals::from(totals).into() }
+        Self { discarded: Some(discarded.into()), ..v1::MailboxTotals::from(totals) }
     }
 }
 
-impl From<latest::MailboxTotals> for TotalsReport {
-    fn from(totals: latest::MailboxTotals) -> Self {
+impl From<v1::MailboxTotals> for TotalsReport {
+    fn from(totals: v1::MailboxTotals) -> Self {
         let discarded = totals.discarded.map(Into::into).unwrap_or_default();
-        Self { totals: v1::MailboxTotals::from(totals).into(), discarded }
+        Self { totals: totals.into(), discarded }
     }
 }
 
-impl ReadResponse for latest::ShowMailboxResponse {
+impl ReadResponse for v1::ShowMailboxResponse {
     type Body = (MailboxReport, MailboxSettings);
 
     fn with_header(header: v1::ReadHeader, (report, settings): Self::Body) -> Self {
@@ -148,7 +148,7 @@ impl ReadResponse for latest::ShowMailboxResponse {
     }
 }
 
-impl ReadResponse for latest::ListMailboxesResponse {
+impl ReadResponse for v1::ListMailboxesResponse {
     type Body = Page<MailboxReport>;
 
     fn with_header(header: v1::ReadHeader, page: Self::Body) -> Self {
@@ -156,15 +156,15 @@ impl ReadResponse for latest::ListMailboxesResponse {
     }
 }
 
-impl TryFrom<latest::ListMailboxesResponse> for Page<MailboxReport> {
+impl TryFrom<v1::ListMailboxesResponse> for Page<MailboxReport> {
     type Error = Error;
 
-    fn try_from(response: latest::ListMailboxesResponse) -> Result<Self> {
+    fn try_from(response: v1::ListMailboxesResponse) -> Result<Self> {
         decode_page(response.header, response.mailboxes, response.next_cursor)
     }
 }
 
-impl ReadResponse for latest::ListDeadLettersResponse {
+impl ReadResponse for v1::ListDeadLettersResponse {
     type Body = Page<DeadMail>;
 
     fn with_header(header: v1::ReadHeader, page: Self::Body) -> Self {
@@ -172,10 +172,10 @@ impl ReadResponse for latest::ListDeadLettersResponse {
     }
 }
 
-impl TryFrom<latest::ListDeadLettersResponse> for Page<DeadMail> {
+impl TryFrom<v1::ListDeadLettersResponse> for Page<DeadMail> {
     type Error = Error;
 
-    fn try_from(response: latest::ListDeadLettersResponse) -> Result<Self> {
+    fn try_from(response: v1::ListDeadLettersResponse) -> Result<Self> {
         decode_page(response.header, response.dead_letters, response.next_cursor)
     }
 }

@@ -15,15 +15,31 @@ use crate::{
 convert_struct!(SentMessage <=> SentMessage { id, duplicate });
 convert_struct!(Claim <=> Claim { id, token });
 convert_struct!(Receive <=> ReceiveRequest { mailbox, max_messages, wait_ms, claim_ms, lease, request_id });
-convert_struct!(MailboxTotals <=> MailboxTotals {
-    mailboxes, ready, claimed, delayed, dead_letters, max_depth, oldest_age_ms, partial,
-});
-convert_page!(ListDeadLettersResponse, dead_letters, DeadLetter);
-convert_page!(ListMailboxesResponse, mailboxes, MailboxStatus);
-read_response!(ShowMailboxResponse, (MailboxStatus, MailboxSettings), |(status, settings)| Self {
-    status: Some(status.into()),
-    settings: Some(settings.into()),
-});
+
+impl From<MailboxTotals> for v1::MailboxTotals {
+    fn from(totals: MailboxTotals) -> Self {
+        let MailboxTotals { mailboxes, ready, claimed, delayed, dead_letters, max_depth, oldest_age_ms, partial } =
+            totals;
+        Self { mailboxes, ready, claimed, delayed, dead_letters, max_depth, oldest_age_ms, partial, discarded: None }
+    }
+}
+
+impl From<v1::MailboxTotals> for MailboxTotals {
+    fn from(totals: v1::MailboxTotals) -> Self {
+        let v1::MailboxTotals {
+            mailboxes,
+            ready,
+            claimed,
+            delayed,
+            dead_letters,
+            max_depth,
+            oldest_age_ms,
+            partial,
+            ..
+        } = totals;
+        Self { mailboxes, ready, claimed, delayed, dead_letters, max_depth, oldest_age_ms, partial }
+    }
+}
 
 impl From<OutgoingMessage> for v1::OutgoingMessage {
     fn from(OutgoingMessage { message, dedup_key }: OutgoingMessage) -> Self {
@@ -42,14 +58,14 @@ impl TryFrom<v1::OutgoingMessage> for OutgoingMessage {
 impl From<ClaimedMessage> for v1::Delivery {
     fn from(ClaimedMessage { stored, token, delivery_count, claim_ms }: ClaimedMessage) -> Self {
         let version = Some(version_of(&stored));
-        Self { message: Some(stored.value.into()), version, token, delivery_count, claim_ms }
+        Self { message: Some(stored.value.into()), version, token, delivery_count, claim_ms, envelope: None }
     }
 }
 
 impl TryFrom<v1::Delivery> for ClaimedMessage {
     type Error = Error;
 
-    fn try_from(v1::Delivery { message, version, token, delivery_count, claim_ms }: v1::Delivery) -> Result<Self> {
+    fn try_from(v1::Delivery { message, version, token, delivery_count, claim_ms, .. }: v1::Delivery) -> Result<Self> {
         Ok(Self { stored: stored(expected("message", message)?.into(), version)?, token, delivery_count, claim_ms })
     }
 }
@@ -57,14 +73,14 @@ impl TryFrom<v1::Delivery> for ClaimedMessage {
 impl From<DeadLetter> for v1::DeadLetter {
     fn from(DeadLetter { stored, delivery_count, reason }: DeadLetter) -> Self {
         let version = Some(version_of(&stored));
-        Self { message: Some(stored.value.into()), version, delivery_count, reason }
+        Self { message: Some(stored.value.into()), version, delivery_count, reason, envelope: None }
     }
 }
 
 impl TryFrom<v1::DeadLetter> for DeadLetter {
     type Error = Error;
 
-    fn try_from(v1::DeadLetter { message, version, delivery_count, reason }: v1::DeadLetter) -> Result<Self> {
+    fn try_from(v1::DeadLetter { message, version, delivery_count, reason, .. }: v1::DeadLetter) -> Result<Self> {
         Ok(Self { stored: stored(expected("message", message)?.into(), version)?, delivery_count, reason })
     }
 }
@@ -72,7 +88,7 @@ impl TryFrom<v1::DeadLetter> for DeadLetter {
 impl v1::AckRequest {
     /// The request for an acknowledgement. Errors: `InvalidArgument` if its transaction requires lists to be unchanged.
     pub fn new(mailbox: String, Ack { claims, send, transaction }: Ack) -> Result<Self> {
-        let v1::TransactRequest { attempt, preconditions, changes, unchanged } = transaction.into();
+        let v1::TransactRequest { attempt, preconditions, changes, unchanged, .. } = transaction.into();
         if !unchanged.is_empty() {
             return Err(Error::invalid("unchanged", "", "cannot be part of an acknowledgement; use preconditions"));
         }
@@ -127,13 +143,13 @@ impl From<MailboxStatus> for v1::MailboxStatus {
     fn from(status: MailboxStatus) -> Self {
         let depth = status.depth();
         let MailboxStatus { mailbox, ready, claimed, delayed, dead_letters, oldest_age_ms } = status;
-        Self { mailbox, depth, ready, claimed, delayed, dead_letters, oldest_age_ms }
+        Self { mailbox, depth, ready, claimed, delayed, dead_letters, oldest_age_ms, ..Self::default() }
     }
 }
 
 impl From<v1::MailboxStatus> for MailboxStatus {
     fn from(status: v1::MailboxStatus) -> Self {
-        let v1::MailboxStatus { mailbox, depth: _, ready, claimed, delayed, dead_letters, oldest_age_ms } = status;
+        let v1::MailboxStatus { mailbox, ready, claimed, delayed, dead_letters, oldest_age_ms, .. } = status;
         Self { mailbox, ready, claimed, delayed, dead_letters, oldest_age_ms }
     }
 }

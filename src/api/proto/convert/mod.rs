@@ -36,7 +36,7 @@ use bytes::Bytes;
 
 pub use self::macros::list;
 use self::macros::{optional, present};
-use super::{latest, v1};
+use super::v1;
 use crate::{
     Error, Result,
     model::{
@@ -57,7 +57,17 @@ pub trait ReadResponse {
 }
 
 convert_struct!(LargeContent <=> LargeContent { size, chunks, crc32c });
-convert_struct!(Message <=> Message { id, from, to, content, timestamp, large via optional });
+impl From<Message> for v1::Message {
+    fn from(Message { id, from, to, content, timestamp, large }: Message) -> Self {
+        Self { id, from, to, content, timestamp, large: optional::convert(large), envelope: None }
+    }
+}
+
+impl From<v1::Message> for Message {
+    fn from(v1::Message { id, from, to, content, timestamp, large, envelope: _ }: v1::Message) -> Self {
+        Self { id, from, to, content, timestamp, large: optional::convert(large) }
+    }
+}
 
 impl From<Attempt> for v1::Attempt {
     fn from(attempt: Attempt) -> Self {

@@ -10,7 +10,6 @@ use crate::{
         mesh::PageRequest,
         policy::{EffectiveRule, Granted, PolicyExplanation, PolicyGrant, Quota, Role, Rule},
     },
-    proto::latest,
 };
 
 /// Parses a rule or grant in a request. Errors: `InvalidArgument`, which names `field`.
@@ -84,7 +83,7 @@ impl ReadResponse for v1::ExplainPolicyResponse {
     type Body = PolicyExplanation;
 
     fn with_header(header: v1::ReadHeader, PolicyExplanation { allowed, held }: PolicyExplanation) -> Self {
-        Self { header: Some(header), allowed, held: list::convert(held) }
+        Self { header: Some(header), allowed, held: list::convert(held), by_groups: Vec::new() }
     }
 }
 
@@ -120,6 +119,7 @@ impl ReadResponse for v1::WhoAmIResponse {
             rule: identity.rule,
             expires_at_ms: identity.expires_at_ms,
             groups: identity.groups,
+            groups_omitted: identity.groups_omitted,
             roles: identity.roles.into_iter().collect(),
             held: list::convert(held),
         }
@@ -138,28 +138,9 @@ impl TryFrom<v1::WhoAmIResponse> for WhoAmI {
             rule: response.rule,
             expires_at_ms: response.expires_at_ms,
             groups: response.groups,
-            groups_omitted: false,
+            groups_omitted: response.groups_omitted,
             roles: response.roles.into_iter().collect(),
         };
         Ok(Self { identity, held: effective_rules(response.held)? })
-    }
-}
-
-impl ReadResponse for latest::WhoAmIResponse {
-    type Body = WhoAmI;
-
-    fn with_header(header: v1::ReadHeader, caller: WhoAmI) -> Self {
-        let groups_omitted = caller.identity.groups_omitted;
-        Self { groups_omitted, ..v1::WhoAmIResponse::with_header(header, caller).into() }
-    }
-}
-
-impl TryFrom<latest::WhoAmIResponse> for WhoAmI {
-    type Error = Error;
-
-    fn try_from(response: latest::WhoAmIResponse) -> Result<Self> {
-        let groups_omitted = response.groups_omitted;
-        let Self { identity, held } = v1::WhoAmIResponse::from(response).try_into()?;
-        Ok(Self { identity: Identity { groups_omitted, ..identity }, held })
     }
 }

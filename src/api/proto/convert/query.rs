@@ -12,10 +12,9 @@ use crate::{
         mesh::Page,
         query::{Access, Explanation, Found, Index, Query, SortField},
     },
-    proto::latest,
 };
 
-convert_enum!(Operator <=> FilterOperator { Eq, Ne, Gt, Gte, Lt, Lte, Contains, StartsWith, EndsWith, In, Nin });
+convert_enum!(Operator <=> FilterOperator { Eq, Ne, Gt, Gte, Lt, Lte, Contains, StartsWith, EndsWith, In, Nin } without Matches);
 
 impl From<Filter> for v1::Filter {
     fn from(filter: Filter) -> Self {
@@ -45,7 +44,7 @@ pub fn with_notation(wire: Option<v1::Filter>, filter_json: &str) -> Option<v1::
     if filter_json.is_empty() {
         return wire;
     }
-    let operator = latest::FilterOperator::Matches.into();
+    let operator = v1::FilterOperator::Matches.into();
     let condition = v1::FieldCondition { operator, value_json: filter_json.into(), ..v1::FieldCondition::default() };
     let mut filters = vec![v1::Filter { filter: Some(filter::Filter::Field(condition)) }];
     match wire {
@@ -76,7 +75,7 @@ pub fn take_notation(wire: &mut Option<v1::Filter>) -> Result<String> {
 }
 
 fn has_matches_operator(condition: &v1::FieldCondition) -> bool {
-    condition.operator == i32::from(latest::FilterOperator::Matches)
+    condition.operator == i32::from(v1::FilterOperator::Matches)
 }
 
 fn decode_filter(wire: v1::Filter, path: &str) -> Result<Filter> {

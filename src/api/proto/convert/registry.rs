@@ -25,7 +25,7 @@ fn repository(name: &str) -> Result<Repository> {
 }
 
 /// Parses settings, or a single member `defaults` with the defaults for contracts.
-fn configure(json: &str) -> Result<Command> {
+fn configure(json: &str, update_mask: &[String]) -> Result<Command> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct DefaultsOnly {
@@ -33,6 +33,7 @@ fn configure(json: &str) -> Result<Command> {
     }
     let members: Map<String, Value> = parsed("settings_json", json)?;
     match members.contains_key("defaults") {
+        true if !update_mask.is_empty() => Err(Error::invalid("update_mask", "", "must be empty with defaults")),
         true => parsed("settings_json", json).map(|DefaultsOnly { defaults }| Command::SetDefaults(defaults)),
         false => parsed("settings_json", json).map(Command::Configure),
     }
@@ -79,20 +80,8 @@ commands! {
     ActOnRegistryItemRequest { repository, id, action_json } =>
         Command::Act { repository: self::repository(&repository)?, id, action: action_json };
     DeleteRegistryItemRequest { repository, id } => Command::Delete { repository: self::repository(&repository)?, id };
-    ConfigureRegistryRequest { settings_json } => configure(&settings_json)?;
+    ConfigureRegistryRequest { settings_json, update_mask } => configure(&settings_json, &update_mask)?;
     RebuildCatalogRequest {} => Command::Rebuild;
-}
-
-impl Commands for crate::proto::latest::ConfigureRegistryRequest {
-    fn command(self) -> Result<(Option<v1::Attempt>, String, Command)> {
-        let has_mask = !self.update_mask.is_empty();
-        match v1::ConfigureRegistryRequest::from(self).command()? {
-            (.., Command::SetDefaults(_)) if has_mask => {
-                Err(Error::invalid("update_mask", "", "must be empty with defaults"))
-            }
-            command => Ok(command),
-        }
-    }
 }
 
 questions! {

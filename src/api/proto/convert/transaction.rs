@@ -14,6 +14,7 @@ impl From<Transaction> for v1::TransactRequest {
         let Transaction { preconditions, unchanged, changes } = transaction;
         Self {
             attempt: None,
+            keep_leases: false,
             unchanged: unchanged.into_iter().map(|(extent, listed)| v1::Unchanged::new(extent, listed)).collect(),
             preconditions: preconditions
                 .into_iter()
@@ -28,7 +29,7 @@ impl TryFrom<v1::TransactRequest> for Transaction {
     type Error = Error;
 
     fn try_from(request: v1::TransactRequest) -> Result<Self> {
-        let v1::TransactRequest { attempt: _, preconditions, changes, unchanged } = request;
+        let v1::TransactRequest { attempt: _, keep_leases: _, preconditions, changes, unchanged } = request;
         let preconditions = preconditions.into_iter().enumerate().map(|(index, precondition)| {
             let path = |part: &str| format!("preconditions[{index}].{part}");
             let record = record(path("record"), precondition.record)?;

@@ -42,7 +42,7 @@ pub(crate) struct Extract {
     #[arg(long)]
     diff: bool,
     /// Where to restore the backup temporarily; needs as much space as a node
-    #[arg(long, alias = "room", value_name = "DIR", default_value_os_t = std::env::temp_dir())]
+    #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
     temp_dir: PathBuf,
 }
 

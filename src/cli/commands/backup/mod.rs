@@ -93,7 +93,7 @@ pub(crate) enum Command {
         restore: bool,
         /// Where to create that directory, which needs as much space as a node [default: the system's temporary
         /// directory]
-        #[arg(long, alias = "room", value_name = "DIR", requires = "restore")]
+        #[arg(long, value_name = "DIR", requires = "restore")]
         temp_dir: Option<PathBuf>,
     },
     /// Create the first node of a new cluster from a backup

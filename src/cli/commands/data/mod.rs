@@ -170,7 +170,7 @@ enum Command {
         #[command(flatten)]
         directory: Directory,
         /// Where to keep the copy temporarily; needs as much space as a node
-        #[arg(long, alias = "room", value_name = "DIR", default_value_os_t = std::env::temp_dir())]
+        #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
         temp_dir: PathBuf,
     },
     /// Print Rust types for all collections that have a schema

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use meshstore_api::model::{millis, update_mask::UpdateMask};
-use meshstore_client::{DocumentRetention, Documents, Retained, Written};
+use meshstore_client::{DocumentRetention, Documents, RetentionStatus, Written};
 use serde_json::{Value as Json, json};
 
 use crate::{
@@ -115,8 +115,8 @@ impl Command {
     }
 }
 
-fn object(retained: &Retained) -> Json {
-    let Retained { collection, retention, deleted, archived, held, held_by, undated, problem } = retained;
+fn object(retained: &RetentionStatus) -> Json {
+    let RetentionStatus { collection, retention, deleted, archived, held, held_by, undated, problem } = retained;
     let DocumentRetention { after_ms, field, archive } = retention;
     let non_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
     json!({
@@ -125,8 +125,8 @@ fn object(retained: &Retained) -> Json {
     })
 }
 
-fn lines(retained: &Retained) -> String {
-    let Retained { collection, retention, deleted, archived, held, held_by, undated, problem } = retained;
+fn lines(retained: &RetentionStatus) -> String {
+    let RetentionStatus { collection, retention, deleted, archived, held, held_by, undated, problem } = retained;
     let DocumentRetention { after_ms, field, archive } = retention;
     let since = if field.is_empty() { "they were inserted".into() } else { format!("the date in {field}") };
     let action = if *archive { "archived and deleted" } else { "deleted" };

@@ -62,14 +62,7 @@ struct Batches {
     #[arg(long)]
     in_batches: bool,
     /// Continue after this ID, where an earlier run with --in-batches stopped
-    #[arg(
-        long,
-        alias = "behind",
-        value_name = "ID",
-        requires = "in_batches",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "ID", requires = "in_batches", default_value = "", hide_default_value = true)]
     after: String,
 }
 

@@ -2,7 +2,7 @@
 
 use meshstore_api::model::{file_kind::FileKind, json::plain};
 use meshstore_client::topology::{
-    Kept, MeshChange, MeshTopology, NodeChange, NodeSpec, RegionChange, RouteChange, RouteSpec, Spec, Status,
+    KeepExisting, MeshChange, MeshTopology, NodeChange, NodeSpec, RegionChange, RouteChange, RouteSpec, Spec, Status,
 };
 use serde::{
     Deserialize, Deserializer, Serialize,
@@ -119,7 +119,7 @@ fn version<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>,
 pub(super) struct MeshDefinition {
     pub(super) spec: Spec,
     /// The lists that the file omits; `mesh apply` leaves these unchanged.
-    pub(super) omitted_lists: Kept,
+    pub(super) omitted_lists: KeepExisting,
     pub(super) join_key: Option<String>,
 }
 
@@ -127,7 +127,7 @@ pub(super) struct MeshDefinition {
 pub(super) fn read(text: &str) -> Result<MeshDefinition, Failure> {
     let file: File = input::deserialize(FileKind::Mesh, text)?;
     let File { mesh, regions, nodes, routes } = file;
-    let omitted_lists = Kept { nodes: nodes.is_none(), routes: routes.is_none() };
+    let omitted_lists = KeepExisting { nodes: nodes.is_none(), routes: routes.is_none() };
     let region = |(index, part): (usize, RegionPart)| {
         let change = RegionChange {
             name: None,
@@ -300,8 +300,8 @@ mod tests {
     #[test]
     fn an_omitted_list_differs_from_an_empty_one() {
         let omitted = |lists: &str| read(&format!("mesh: {{name: m}}\n{lists}")).unwrap().omitted_lists;
-        assert_eq!(omitted(""), Kept { nodes: true, routes: true });
-        assert_eq!(omitted("nodes:\nroutes: []"), Kept { nodes: true, routes: false });
-        assert_eq!(omitted("nodes: []"), Kept { nodes: false, routes: true });
+        assert_eq!(omitted(""), KeepExisting { nodes: true, routes: true });
+        assert_eq!(omitted("nodes:\nroutes: []"), KeepExisting { nodes: true, routes: false });
+        assert_eq!(omitted("nodes: []"), KeepExisting { nodes: false, routes: true });
     }
 }

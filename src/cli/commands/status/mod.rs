@@ -7,11 +7,11 @@ use std::time::Duration;
 use clap::Args;
 use meshstore_api::{
     Error,
+    error::Cause,
     model::features,
-    proto::{latest::StatusResponse as NodeStatus, status::is_endpoint_error},
+    proto::{status::is_endpoint_error, v1::StatusResponse as NodeStatus},
 };
 use meshstore_client::{Client, DiskSpace, ReadMode, ScheduledBackups, latest_status_of_all, mailbox::MailboxTotals};
-use meshstore_node::identity::WAITING;
 use serde_json::{Value, json};
 
 use self::compare::{Comparison, compare, poll_until_comparable, without_quorum};
@@ -46,8 +46,10 @@ fn responding(responses: &Responses) -> impl Iterator<Item = &NodeStatus> {
 
 /// What a node is waiting for, if it has refused a call because it has not found its cluster yet.
 pub(super) fn waiting_reason(error: &Error) -> Option<&str> {
-    let Error::Unavailable { reason, .. } = error else { return None };
-    reason.contains(WAITING).then_some(reason.as_str())
+    match error {
+        Error::Unavailable { cause: Cause::Starting, reason, .. } => Some(reason),
+        _ => None,
+    }
 }
 
 /// Explains why no node has returned its status.

@@ -17,7 +17,7 @@ use std::{
 use meshstore_api::{
     Error, Result, limits,
     model::millis,
-    proto::{convert::list, latest, v1},
+    proto::{convert::list, v1},
 };
 use tokio::{
     sync::{Mutex as AsyncMutex, Notify, watch},
@@ -394,7 +394,7 @@ impl<'a> PendingAcks<'a> {
         (Self { consumer, numbers }, request)
     }
 
-    fn confirm(mut self, response: &latest::ConsumeResponse) {
+    fn confirm(mut self, response: &v1::ConsumeResponse) {
         let written = Written { revision: response.revision, leader_id: response.leader_id };
         self.consumer.mailbox.client.observe_write(written);
         let mut state = self.consumer.state();

@@ -5,7 +5,7 @@ use meshstore_api::{
     model::update_mask::UpdateMask,
     proto::{
         convert::{expected, list},
-        latest, v1,
+        v1,
     },
 };
 
@@ -172,9 +172,7 @@ impl Mailbox {
     pub async fn configure_masked(&self, settings: MailboxSettings, mask: UpdateMask) -> Result<Written> {
         let mailbox = self.name.clone();
         let settings = Some(settings.into());
-        self.client
-            .write(latest::ConfigureMailboxRequest { attempt: None, mailbox, settings, update_mask: mask.0 })
-            .await
+        self.client.write(v1::ConfigureMailboxRequest { attempt: None, mailbox, settings, update_mask: mask.0 }).await
     }
 
     /// The settings that apply: the mailbox's own, or else those of all mailboxes.
@@ -196,7 +194,7 @@ impl Mailbox {
         Ok(expected("status", self.show().await?.status)?.into())
     }
 
-    async fn show(&self) -> Result<latest::ShowMailboxResponse> {
+    async fn show(&self) -> Result<v1::ShowMailboxResponse> {
         self.client.read(v1::ShowMailboxRequest { read: None, mailbox: self.name.clone() }).await
     }
 }

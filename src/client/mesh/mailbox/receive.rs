@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use meshstore_api::{
     Error, Result,
     model::millis,
-    proto::{convert::list, latest, v1},
+    proto::{convert::list, v1},
 };
 use tokio::time::Instant;
 
@@ -64,13 +64,13 @@ impl Mailbox {
             lease: self.lease,
             request_id: pending.request_id,
         };
-        let latest::ReceiveResponse { revision, leader_id, deliveries } =
+        let v1::ReceiveResponse { revision, leader_id, deliveries } =
             pending.finish(self.client.long_poll(wait, request).await)?;
         self.client.observe_write(Written { revision, leader_id });
         self.deliveries(deliveries)
     }
 
-    pub(super) fn deliveries(&self, received: Vec<latest::Delivery>) -> Result<Vec<Delivery>> {
+    pub(super) fn deliveries(&self, received: Vec<v1::Delivery>) -> Result<Vec<Delivery>> {
         let mailbox = Arc::new(self.clone());
         received.into_iter().map(|delivery| Ok(Delivery::new(Arc::clone(&mailbox), delivery.try_into()?))).collect()
     }

@@ -4,7 +4,9 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 
 use bytes::Bytes;
 use meshstore_api::{
-    Error, Result, limits,
+    Error, Result,
+    error::Cause,
+    limits,
     model::{mail::ERROR_HEADER, millis},
     proto::v1::{self, request_reply_response::State},
 };
@@ -81,6 +83,7 @@ impl Mailbox {
             return Err(Error::invalid("timeout", format!("{timeout:?}"), "must be from 1 millisecond to 5 minutes"));
         }
         let timed_out = |may_have_applied| Error::DeadlineExceeded {
+            cause: Cause::Other,
             deadline_ms: millis(timeout),
             waiting_for: format!(
                 "the reply of {to}{}",

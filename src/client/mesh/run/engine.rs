@@ -8,7 +8,9 @@ use std::{
 
 use bytes::Bytes;
 use meshstore_api::{
-    Error, Result, limits,
+    Error, Result,
+    error::Cause,
+    limits,
     model::{lease::Fence, mail::qualified_address, millis, presence::Link, service},
     proto::v1,
 };
@@ -323,7 +325,12 @@ impl Shared {
         let deadline = self.control.client.deadline;
         self.control.unless_ending(timeout(deadline, self.next_presence())).await?.map_err(|_| {
             let waiting_for = format!("engine {} to run and be present", self.name);
-            Error::DeadlineExceeded { deadline_ms: millis(deadline), waiting_for, may_have_applied: false }
+            Error::DeadlineExceeded {
+                cause: Cause::Other,
+                deadline_ms: millis(deadline),
+                waiting_for,
+                may_have_applied: false,
+            }
         })
     }
 

@@ -15,6 +15,7 @@ use std::{
 
 use meshstore_api::{
     Error, Result,
+    error::Cause,
     model::{
         millis,
         presence::{DRAINED, Graph, PRESENCE_KEY_PREFIX},
@@ -159,7 +160,12 @@ impl Replica {
         let deadline = control.client.deadline;
         control.unless_ending(timeout(deadline, first)).await?.ok().flatten().unwrap_or_else(|| {
             let waiting_for = "the graph of the mesh, which needs a running engine or a cache file".into();
-            Err(Error::DeadlineExceeded { deadline_ms: millis(deadline), waiting_for, may_have_applied: false })
+            Err(Error::DeadlineExceeded {
+                cause: Cause::Other,
+                deadline_ms: millis(deadline),
+                waiting_for,
+                may_have_applied: false,
+            })
         })
     }
 

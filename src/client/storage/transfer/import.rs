@@ -271,6 +271,6 @@ impl<'a> Writer<'a> {
     /// The error message for a value that already exists.
     fn already_exists_message(&self, key: &str) -> String {
         let namespace = if self.namespace.is_empty() { DEFAULT_NAMESPACE } else { self.namespace };
-        Error::AlreadyExists { kind: kind::VALUE, name: format!("{key} in namespace {namespace}") }.to_string()
+        Error::already_exists(kind::VALUE, format!("{key} in namespace {namespace}")).to_string()
     }
 }

@@ -17,8 +17,6 @@ pub use self::{
     import::{IfExists, Imported, copy_namespace, import},
 };
 #[allow(deprecated, reason = "released names")]
-#[doc(hidden)] // Released name.
-pub use super::compat::{compare, copy};
 
 /// The progress of an export or import.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -217,7 +217,7 @@ impl<'v> CollectionBatch<'v> {
             target_indexes(collection, declaration, exactly, &schema_change)?
         {
             let name = collection.name.clone();
-            let index_rules = index::IndexRules::for_schema(view, collection.schema())?;
+            let index_rules = index::IndexRules::for_schema(collection.schema());
             let mut plan = index::Plan { name: &name, scopes, declared, empty, index_rules };
             let (indexes, operations) = plan.apply(&collection.indexes, specs, drop_others)?;
             if !operations.is_empty() {

@@ -273,7 +273,7 @@ impl CollectionBatch<'_> {
         let specs: Vec<IndexSpec> =
             target.indexes.iter().cloned().chain(required.into_iter().filter(is_missing)).collect();
         let specs = index::check_all(&specs)?;
-        let index_rules = index::IndexRules::for_schema(self.view, schema.as_deref())?;
+        let index_rules = index::IndexRules::for_schema(schema.as_deref());
         let index::MigrationIndexes { dropped, added: indexes } =
             index::plan_migration(&collection.indexes, specs, &steps, &index_rules, &mut self.scopes)?;
         let mut operations: Vec<Operation> = indexes.iter().flat_map(|index| index.create(name, true)).collect();

@@ -1,10 +1,6 @@
 //! Index definitions as stored in a collection's record, and the rules for creating new ones.
 
-use meshstore_api::{
-    Result,
-    model::{features, query::SortField},
-};
-use meshstore_core::View;
+use meshstore_api::model::query::SortField;
 use serde::{Deserialize, Serialize};
 
 use super::Index;
@@ -73,23 +69,17 @@ impl IndexedField {
     }
 }
 
-/// The rules by which new indexes are created. They depend on the cluster's feature level.
+/// The rules by which the indexes of a collection are created.
 #[derive(Clone, Debug)]
-pub(in crate::documents) enum IndexRules {
-    /// Some member of the cluster could not read an index that orders by time, so datetimes are indexed as strings.
-    Legacy,
-    /// The fields `datetimes` are ordered by time, and partial indexes are marked as using the current filter rules.
-    Current { datetimes: Vec<Vec<Segment>> },
+pub(in crate::documents) struct IndexRules {
+    /// The fields that are ordered by time.
+    datetimes: Vec<Vec<Segment>>,
 }
 
 impl IndexRules {
-    /// The rules for a collection with this schema, at the cluster's feature level.
-    pub(in crate::documents) fn for_schema(view: &View, schema: Option<&Schema>) -> Result<Self> {
-        let level = features::MOMENTS.to_be_bytes();
-        if view.records(features::SCOPE, &level, None, 1)?.is_empty() {
-            return Ok(Self::Legacy);
-        }
-        Ok(Self::Current { datetimes: schema.map(|schema| schema.datetimes().to_vec()).unwrap_or_default() })
+    /// The rules for a collection with this schema.
+    pub(in crate::documents) fn for_schema(schema: Option<&Schema>) -> Self {
+        Self { datetimes: schema.map(|schema| schema.datetimes().to_vec()).unwrap_or_default() }
     }
 
     /// The stored form of a declared field.
@@ -100,17 +90,11 @@ impl IndexRules {
 
     /// The stored form of a declared filter.
     pub(super) fn filter(&self, filter: String) -> String {
-        match self {
-            Self::Current { .. } if !filter.is_empty() => format!("{CURRENT_RULES_MARK}{filter}"),
-            Self::Current { .. } | Self::Legacy => filter,
-        }
+        if filter.is_empty() { filter } else { format!("{CURRENT_RULES_MARK}{filter}") }
     }
 
     fn is_datetime_field(&self, path: &[Segment]) -> bool {
-        match self {
-            Self::Legacy => false,
-            Self::Current { datetimes } => datetimes.iter().any(|datetime| datetime.as_slice() == path),
-        }
+        self.datetimes.iter().any(|datetime| datetime.as_slice() == path)
     }
 
     /// Whether an existing index can be kept, as opposed to being rebuilt under these rules. A unique index is always
@@ -120,8 +104,7 @@ impl IndexRules {
             Path::Member(path) => self.is_datetime_field(path) == index.datetimes.contains(path),
             _ => true,
         };
-        matches!(self, Self::Legacy)
-            || index.text.is_some()
+        index.text.is_some()
             || index.definition.unique > 0
             || index.fields.iter().all(is_same)
                 && index.filter.as_ref().is_none_or(|filter| index.is_complete_for(filter))

@@ -39,7 +39,7 @@ mod unique;
 use bytes::Bytes;
 use meshstore_api::{
     Error, Result,
-    error::Fault,
+    error::{Cause, Fault},
     model::{
         Entry, Key, Record, ScopeId,
         document::{CollectionIndex, IndexSpec, IndexState},
@@ -413,7 +413,7 @@ impl Index {
         if behind.is_some() {
             let name = &self.definition.name;
             let reason = format!("the text index {name} is being built, and has {built} documents so far");
-            return Err(Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS });
+            return Err(Error::ResourceExhausted { cause: Cause::Other, reason, retry_after_ms: RETRY_AFTER_MS });
         }
         match &self.text {
             Some(text) => text.search(view, self.definition.scope, query, visibility),

@@ -49,7 +49,7 @@ pub(crate) fn duplicate_error(
 ) -> Error {
     let Some(index) = visible_indexes.iter().find(|index| index.scope == scope) else {
         let name = format!("{holder}, which has the same in the unique index of its collection");
-        return Error::AlreadyExists { kind: kind::DOCUMENT, name };
+        return Error::already_exists(kind::DOCUMENT, name);
     };
     let duplicate = Duplicate {
         collection: index.collection.clone(),

@@ -11,19 +11,16 @@ use meshstore_api::{
         schema::{CollectionSchema, FieldRules, FieldType, GeneratedDefault, Rule},
     },
 };
-use serde_json::{Number, Value};
+use serde_json::Value;
 
 use super::datetimes::mark_datetimes;
-use crate::{
-    documents::{
-        collection::{Collection, migrating::MigrationTarget},
-        filter::Matcher,
-        index::{auto_name, check_all},
-        json::extended::EXACT_NUMBER,
-        schema::generated::Stamp,
-        shape::{Rules, Step},
-    },
-    query::decimal::Decimal,
+use crate::documents::{
+    collection::{Collection, migrating::MigrationTarget},
+    filter::Matcher,
+    index::{auto_name, check_all},
+    json::extended::EXACT_NUMBER,
+    schema::generated::Stamp,
+    shape::{Rules, Step},
 };
 
 /// State that is shared by all changes of a migration.
@@ -31,8 +28,6 @@ use crate::{
 pub(in crate::documents) struct Context {
     /// The exact digits of the numbers in the changes, and in the schemas that they change.
     pub(super) digits: Digits,
-    /// The rules for updates.
-    pub(super) rules: Rules,
     /// Whether the changes undo a migration. That must be possible whatever has happened to the documents since.
     pub(super) is_undo: bool,
 }
@@ -43,28 +38,11 @@ impl Context {
         filter.map_or_else(|| Ok(String::new()), |filter| self.digits.written(filter))
     }
 
-    /// A step in its stored form, in which numbers keep all of their digits. Errors: `Refused` if some member of the cluster
-    /// cannot read that form yet.
+    /// A step in its stored form, in which numbers keep all of their digits.
     fn stored_step(&self, step: &Step) -> Result<Step> {
         let form = if matches!(step, Step::Update { .. }) { "$numberDecimal" } else { EXACT_NUMBER };
-        if self.rules == Rules::MongoDb {
-            let text = self.digits.written_as(step, |number| format!(r#"{{"{form}":"{number}"}}"#))?;
-            return parsed("step", &text);
-        }
-        let mut inexact = None;
-        let rounded = self.digits.written_as(step, |number| {
-            let value = number.parse::<Number>().map_or_else(|_| number.to_owned(), |value| value.to_string());
-            if Decimal::parse(number) != Decimal::parse(&value) {
-                inexact.get_or_insert_with(|| number.to_owned());
-            }
-            value
-        })?;
-        match inexact {
-            Some(number) => Err(Error::Refused(format!(
-                "{number} has more digits than older versions can store: wait until every node runs this version of meshstore"
-            ))),
-            None => parsed("step", &rounded),
-        }
+        let text = self.digits.written_as(step, |number| format!(r#"{{"{form}":"{number}"}}"#))?;
+        parsed("step", &text)
     }
 }
 
@@ -186,12 +164,10 @@ impl Draft {
         let dates = fields_of_type(&[FieldType::Date, FieldType::Datetime]);
         let datetimes = fields_of_type(&[FieldType::Datetime]);
         let mut filter = filter.clone();
-        if context.rules == Rules::MongoDb {
-            let matcher = Matcher::parse_stored(&context.digits.written(&filter)?)?;
-            matcher.check_dates(|path| dates.contains(&&path.to_string()))?;
-            filter = mark_datetimes(&filter, &|name| datetimes.iter().any(|datetime| *datetime == name));
-        }
-        self.steps.push(Step::Update { filter, update: update.clone(), rules: context.rules });
+        let matcher = Matcher::parse_stored(&context.digits.written(&filter)?)?;
+        matcher.check_dates(|path| dates.contains(&&path.to_string()))?;
+        filter = mark_datetimes(&filter, &|name| datetimes.iter().any(|datetime| *datetime == name));
+        self.steps.push(Step::Update { filter, update: update.clone(), rules: Rules::MongoDb });
         Ok(())
     }
 
@@ -225,8 +201,8 @@ impl Draft {
         }
     }
 
-    /// Renames a field in the schema, the indexes and the documents. For `keeps_null`, see [`Step::Rename`].
-    pub(super) fn rename(&mut self, from: &str, to: &str, keeps_null: bool) -> Result<()> {
+    /// Renames a field in the schema, the indexes and the documents.
+    pub(super) fn rename(&mut self, from: &str, to: &str) -> Result<()> {
         self.check_unused(from)?;
         let new_name =
             |name: &str| is_within(name, from).then(|| format!("{to}{}", name.get(from.len()..).unwrap_or_default()));
@@ -255,7 +231,7 @@ impl Draft {
                 index.name = auto_name(index);
             }
         }
-        self.steps.push(Step::Rename { from: from.into(), to: to.into(), keeps_null });
+        self.steps.push(Step::Rename { from: from.into(), to: to.into(), keeps_null: true });
         Ok(())
     }
 

@@ -47,7 +47,6 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::erase::erase_cursors;
 pub use self::job::Migrate;
 use self::{draft::Context, plan::Plan};
-pub use super::shape::Rules;
 use super::{access::Actor, collection::CollectionBatch};
 use crate::{Write, check, yaml};
 
@@ -260,13 +259,7 @@ pub fn text(view: &View, actor: &Actor, version: u64) -> Result<String> {
 /// Errors: `InvalidArgument`; `PermissionDenied`; `NotFound` for a collection; `Refused` if another migration is in progress,
 /// or one that must precede it is missing, or if it differs from the version that was applied, or if its changes cannot be
 /// made.
-pub fn begin(
-    view: &View,
-    actor: &Actor,
-    new: &NewMigration,
-    author: &str,
-    rules: Rules,
-) -> Result<(Option<Write>, Vec<Planned>)> {
+pub fn begin(view: &View, actor: &Actor, new: &NewMigration, author: &str) -> Result<(Option<Write>, Vec<Planned>)> {
     let service = service_of(actor)?;
     let (file, digits) = parse_file(&new.text)?;
     let text = digits.written(&file)?;
@@ -305,7 +298,7 @@ pub fn begin(
             ),
         }));
     }
-    let context = Context { digits, rules, is_undo: false };
+    let context = Context { digits, is_undo: false };
     let plan = Plan::new(view, actor, &file.up, context)?;
     let planned = plan.planned.clone();
     let name = new.name.clone();
@@ -315,7 +308,7 @@ pub fn begin(
 }
 
 /// Begins to undo a migration. Errors: see [`begin`]; `Refused` if it is not the last one in effect, or cannot be undone.
-pub fn undo(view: &View, actor: &Actor, version: u64, rules: Rules) -> Result<(Write, Vec<Planned>)> {
+pub fn undo(view: &View, actor: &Actor, version: u64) -> Result<(Write, Vec<Planned>)> {
     let service = service_of(actor)?;
     let (mut head, guard) = read_head(view, service)?;
     check_idle(service, &head)?;
@@ -334,7 +327,7 @@ pub fn undo(view: &View, actor: &Actor, version: u64, rules: Rules) -> Result<(W
             "migration {version} of {service} is marked {IRREVERSIBLE}: restore a backup, or write a new migration that repairs the data"
         )));
     };
-    let plan = Plan::new(view, actor, &changes, Context { digits, rules, is_undo: true })?;
+    let plan = Plan::new(view, actor, &changes, Context { digits, is_undo: true })?;
     let planned = plan.planned.clone();
     let migration = StoredMigration { back: true, failed: String::new(), ..migration };
     let write = execute_plan(view, actor, &mut head, guard, version, &migration, plan)?;

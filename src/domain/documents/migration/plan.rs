@@ -3,7 +3,6 @@
 use meshstore_api::{
     Error, Result,
     model::{
-        features,
         migration::{Change, NewCollection, Planned, Using},
         schema::Rule,
     },
@@ -89,7 +88,7 @@ impl Plan {
     fn create(&mut self, view: &View, actor: &Actor, new: &NewCollection) -> Result<()> {
         let name = own_name(actor, &new.name)?;
         if self.drafts.iter().any(|draft| draft.name == name) || Collection::find(view, &name)?.is_some() {
-            return Err(Error::AlreadyExists { kind: meshstore_api::model::kind::COLLECTION, name });
+            return Err(Error::already_exists(meshstore_api::model::kind::COLLECTION, name));
         }
         if let Some(index) = new.indexes.iter().find(|index| !index.collection.is_empty()) {
             let rule = "must not be named: an index of createCollection belongs to the new collection";
@@ -107,7 +106,7 @@ impl Plan {
         }
         Collection::existing(view, &from)?;
         if self.renames.values().any(|new| *new == to) || Collection::find(view, &to)?.is_some() {
-            return Err(Error::AlreadyExists { kind: meshstore_api::model::kind::COLLECTION, name: to });
+            return Err(Error::already_exists(meshstore_api::model::kind::COLLECTION, to));
         }
         self.renames.insert(from, to);
         Ok(())
@@ -142,9 +141,7 @@ impl Plan {
                 Planned { change: format!("{collection}: gets the field {field}"), breaking }
             }
             Change::RenameField { collection, from, to } => {
-                let keeps_null =
-                    !view.records(features::SCOPE, &features::NULL_RENAMES.to_be_bytes(), None, 1)?.is_empty();
-                self.checked_draft(view, actor, collection, Some(from), None)?.rename(from, to, keeps_null)?;
+                self.checked_draft(view, actor, collection, Some(from), None)?.rename(from, to)?;
                 Planned { change: format!("{collection}: {from} is called {to}"), breaking: true }
             }
             Change::ChangeField { collection, field, rules, using } => {

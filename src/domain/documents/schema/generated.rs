@@ -1,15 +1,11 @@
 //! The generated defaults `now` and `random`. Time and randomness are inputs of the request, so this layer stays
 //! deterministic.
 
-use meshstore_api::{
-    Error, Result,
-    model::schema::{FieldRules, FieldType},
-};
+use meshstore_api::{Error, Result, model::schema::FieldType};
 use ring::digest::{SHA256, digest};
-use serde::Deserialize as _;
 use serde_json::Value;
 
-use crate::documents::json::{datetime, extended::REGEX_LITERAL};
+use crate::documents::json::datetime;
 
 /// The length of `2026-12-31`.
 const DATE_BYTES: usize = 10;
@@ -54,25 +50,4 @@ pub(in crate::documents) fn uuid(seed: &str, id: &str) -> Value {
         text.insert(position, '-');
     }
     text.into()
-}
-
-/// Whether the JSON of a schema or a migration has rules that need [`APPLICATIONS`](meshstore_api::model::features::APPLICATIONS).
-pub fn has_application_rules(json: &str) -> bool {
-    fn search(value: &Value) -> bool {
-        let is_application_rule = |rules: FieldRules| {
-            matches!(rules.kind, FieldType::Decimal | FieldType::Uuid) || rules.generated_default().is_some()
-        };
-        match value {
-            Value::Object(members) => {
-                FieldRules::deserialize(value).is_ok_and(is_application_rule)
-                    || members.contains_key(REGEX_LITERAL)
-                    || members.values().any(search)
-            }
-            Value::Array(elements) => elements.iter().any(search),
-            _ => false,
-        }
-    }
-    // A number that is too large for this parser must not hide such rules.
-    super::value::read(json)
-        .map_or(json.contains("uuid") || json.contains("decimal") || json.contains("now"), |value| search(&value))
 }

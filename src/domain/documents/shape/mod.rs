@@ -54,8 +54,7 @@ pub(super) enum Step {
     Rename {
         from: String,
         to: String,
-        /// Whether a null moves to the new name; otherwise it is removed. Only versions that know
-        /// [`features::NULL_RENAMES`](meshstore_api::model::features::NULL_RENAMES) can read a step that has this.
+        /// Whether a null moves to the new name; otherwise it is removed.
         #[serde(rename = "keepsNull", default, skip_serializing_if = "std::ops::Not::not")]
         keeps_null: bool,
     },
@@ -78,13 +77,12 @@ pub(super) enum Step {
 
 /// The rules by which the filter and the update of a step are interpreted. A step keeps its rules for as long as it is stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Rules {
-    /// The rules of [`legacy`]. They apply to steps that name none, which every release can read.
+pub(super) enum Rules {
+    /// The rules of [`legacy`]. They apply to stored steps that name none; no new step gets them.
     #[default]
     #[serde(rename = "early")]
     Early,
-    /// The same rules as for filters and updates in requests. Only versions that know
-    /// [`features::MOMENTS`](meshstore_api::model::features::MOMENTS) can read such a step.
+    /// The same rules as for filters and updates in requests.
     #[serde(rename = "mongodb")]
     MongoDb,
 }

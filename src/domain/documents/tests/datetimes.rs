@@ -4,11 +4,11 @@ use meshstore_api::{
     Error,
     model::{
         document::{Declaration, DocumentQuery, IndexSpec, Modification, NewDocument},
-        features,
         query::{Access, SortField},
         transaction::{Operation, Put},
     },
 };
+use meshstore_store::codec::{self, Kind};
 use serde_json::json;
 
 use super::{COLLECTION, Store, explain, search, shop};
@@ -36,9 +36,24 @@ fn declare(store: &mut Store, schema: bool) -> collection::Declared {
     declared
 }
 
-/// Records that every member of the cluster can read indexes that order datetimes.
-fn enable_datetime_indexes(store: &mut Store) {
-    store.0.apply(vec![Operation::Put { key: features::key(features::MOMENTS), put: Put::value(bytes::Bytes::new()) }]);
+/// Removes a mark from the stored definitions of the indexes, which leaves them as releases without that mark have stored them.
+fn unmark(store: &mut Store, mark: &str, text: &str) {
+    let encoded = |text: &str| [&[u8::try_from(text.len()).unwrap()], text.as_bytes()].concat();
+    let (marked, plain) = (encoded(&format!("{mark}{text}")), encoded(text));
+    let key = collection::record_key(&shop().full_name(COLLECTION).unwrap());
+    let record = store.0.view(9).record(&key).unwrap().unwrap();
+    let codec::Envelope { version, flags, payload, .. } =
+        codec::open(&record.value, Kind::Collection, u8::MAX).unwrap();
+    let mut payload = payload.to_vec();
+    while let Some(at) = payload.windows(marked.len()).position(|bytes| bytes == marked) {
+        payload.splice(at..at + marked.len(), plain.iter().copied());
+    }
+    let put = Put {
+        entries: record.entries,
+        references: record.references,
+        ..Put::value(codec::seal(Kind::Collection, version, flags, &payload))
+    };
+    store.0.apply(vec![Operation::Put { key, put }]);
 }
 
 fn found(store: &Store, filter: serde_json::Value, sort: &[SortField]) -> String {
@@ -77,15 +92,12 @@ fn check(store: &Store, ordered: bool) {
 #[test]
 fn a_string_index_finds_datetimes_and_a_datetime_index_also_sorts_them() {
     let mut store = Store::default();
-    declare(&mut store, false);
+    declare(&mut store, true);
+    unmark(&mut store, "$date.", "at");
     for (id, at) in DATETIMES {
         store.insert(id, &json!({ "at": at, "kind": "x" }));
     }
-    // The field is declared while some member cannot read such indexes yet.
-    assert!(declare(&mut store, true).added_indexes.is_empty());
     check(&store, false);
-    assert!(declare(&mut store, true).added_indexes.is_empty());
-    enable_datetime_indexes(&mut store);
     assert_eq!(declare(&mut store, true).added_indexes.len(), 2);
     check(&store, true);
     assert!(declare(&mut store, true).added_indexes.is_empty());
@@ -108,9 +120,9 @@ fn a_partial_index_built_by_legacy_rules_is_not_used() {
         matches!(explain(store, &query_filter, &[]).access, Access::Index { .. })
     };
     store.declare(&index());
+    unmark(&mut store, " ", &filter.to_string());
     store.insert("d", &json!({ "a": [], "n": 1 }));
     assert!(!uses(&store));
-    enable_datetime_indexes(&mut store);
     store.declare(&index());
     store.build();
     assert!(uses(&store));

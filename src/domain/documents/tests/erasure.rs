@@ -81,7 +81,7 @@ fn a_paused_migration_is_completed_from_a_cursor_that_was_moved() {
     let text =
         json!({ "up": [{ "addIndex": { "collection": COLLECTION, "fields": ["n"], "name": "n" } }], "down": [] });
     let new = NewMigration { version: 1, name: "index".into(), after: 0, text: text.to_string() };
-    let (write, _) = migration::begin(&store.0.view(9), &shop(), &new, "admin", migration::Rules::MongoDb).unwrap();
+    let (write, _) = migration::begin(&store.0.view(9), &shop(), &new, "admin").unwrap();
     store.0.put(write.unwrap());
     stop_at_deleted_document(&mut store, migration::Migrate::default());
     store.0.put(migration::steer(&store.0.view(9), &shop(), Steer::Pause).unwrap());

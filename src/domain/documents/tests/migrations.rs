@@ -19,13 +19,7 @@ use serde_json::{Value as Json, json};
 use super::{COLLECTION, Store, naive, shop};
 use crate::{
     Write,
-    documents::{
-        collection,
-        migration::{
-            Rules, {self},
-        },
-        write,
-    },
+    documents::{collection, migration, write},
 };
 
 fn new(version: u64, up: &Json, down: &Json) -> NewMigration {
@@ -35,7 +29,7 @@ fn new(version: u64, up: &Json, down: &Json) -> NewMigration {
 
 impl Store {
     fn begin(&mut self, new: &NewMigration) -> Result<(), Error> {
-        let (write, _) = migration::begin(&self.0.view(9), &shop(), new, "ada", Rules::MongoDb)?;
+        let (write, _) = migration::begin(&self.0.view(9), &shop(), new, "ada")?;
         write.into_iter().for_each(|write| self.0.put(write));
         Ok(())
     }
@@ -111,7 +105,7 @@ fn a_migration_changes_all_documents_atomically() {
     store.begin(&first).unwrap();
     assert!(store.begin(&new(1, &down, &down)).unwrap_err().to_string().contains("was changed since"));
     // Undo it.
-    let (write, _) = migration::undo(&store.0.view(9), &shop(), 1, Rules::MongoDb).unwrap();
+    let (write, _) = migration::undo(&store.0.view(9), &shop(), 1).unwrap();
     store.0.put(write);
     store.sweep(migration::Migrate::default());
     assert_eq!(store.last().state, MigrationState::Withdrawn);
@@ -128,8 +122,7 @@ fn a_new_field_gets_its_generated_default_in_every_document() {
         { "addField": { "collection": COLLECTION, "field": "token", "rules": { "type": "uuid", "default": "random" } } },
     ]);
     let actor = shop().stamped(86_400_000, 7);
-    let (write, _) =
-        migration::begin(&store.0.view(9), &actor, &new(1, &up, &json!([])), "ada", Rules::MongoDb).unwrap();
+    let (write, _) = migration::begin(&store.0.view(9), &actor, &new(1, &up, &json!([])), "ada").unwrap();
     store.0.put(write.unwrap());
     store.sweep(migration::Migrate::default());
     // Stored steps make these UUIDs whenever a document is read, so they must never change.
@@ -220,7 +213,7 @@ fn an_undone_migration_stays_undone_after_a_later_one() {
     let add = |name: &str| json!([{ "addIndex": { "collection": COLLECTION, "fields": [name], "name": name } }]);
     let drop = json!([{ "dropIndex": { "collection": COLLECTION, "name": "a" } }]);
     assert_eq!(store.migrate(1, &add("a"), &drop).state, MigrationState::Applied);
-    let (write, _) = migration::undo(&store.0.view(9), &shop(), 1, Rules::MongoDb).unwrap();
+    let (write, _) = migration::undo(&store.0.view(9), &shop(), 1).unwrap();
     store.0.put(write);
     store.begin(&NewMigration { after: 0, ..new(2, &add("b"), &json!([])) }).unwrap();
     let (all, _) = migration::list(&store.0.view(9), &shop(), 0).unwrap();
@@ -382,9 +375,6 @@ up:
   - addCheck: {collection: things, name: most, filter: {no: {$lt: 12345678901234567890124}}}
 down: irreversible
 ";
-    let early = NewMigration { text: text.into(), ..new(1, &json!([]), &json!([])) };
-    let early = migration::begin(&store.0.view(9), &shop(), &early, "ada", Rules::Early).unwrap_err().to_string();
-    assert!(early.contains("12345678901234567890123 has more digits"), "{early}");
     store.apply_migration(1, text).unwrap();
     let document = r#"{"_id":"d","old":9007199254740993.5,"list":[0.10],"no":12345678901234567890123,"sum":{"a":[12345678901234567.89]},"rate":1.10}"#;
     assert_eq!(store.text("d"), document);
@@ -435,7 +425,7 @@ down:
     let message = refused(&mut store, 3, "{renameField: {collection: things, from: frist, to: name}}");
     assert!(message.contains("has no field frist; its schema names a, first, last, whole"), "{message}");
     // A migration can be undone, whatever has happened to the documents since.
-    store.0.put(migration::undo(&store.0.view(9), &shop(), 2, Rules::MongoDb).unwrap().0);
+    store.0.put(migration::undo(&store.0.view(9), &shop(), 2).unwrap().0);
 }
 
 #[test]

@@ -105,7 +105,7 @@ fn the_first_of_two_duplicates_in_a_call_is_inserted() {
         .map(|(at, e)| NewDocument { json: json!({"e": e}).to_string(), id: format!("d{at}") })
         .collect();
     let inserts = write::insert_documents(&store.0.view(9), &shop(), COLLECTION, &documents, true).unwrap();
-    let results = write::Inserts::results(Some(inserts), &documents, None);
+    let results = inserts.results();
     assert_eq!(results.iter().map(|one| one.error.is_empty()).collect::<Vec<_>>(), [true, false, true]);
     assert!(results[1].error.contains("d0, which has the same"), "{}", results[1].error);
     let lists = [json!({"e": ["x"]}), json!({"e": ["y"]}), json!({"e": {"a": 1}}), json!({"e": {"a": 2}})];

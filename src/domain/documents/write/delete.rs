@@ -66,17 +66,10 @@ fn delete_records(
     let affected = cascade.count_affected(&effects);
     target.guards.extend(cascade.take_guards());
     let mut write = rewrite_referrers(view, target.into_write(), effects.rewritten)?;
-    write.reached = affected.collections;
+    write.affected = affected.collections;
     write.meaning.hidden.extend(cascade.hidden_scopes());
     write.meaning.deleted_from = Some(collection.documents().scope);
     Ok((Some(write), affected.hidden))
-}
-
-/// Whether a deletion from a collection can cascade to documents that are hidden from the actor. Errors: `NotFound`.
-pub fn may_delete_hidden(view: &View, actor: &Actor, name: &str) -> Result<bool> {
-    let collection = Collection::existing(view, &actor.full_name(name)?)?;
-    let collections = schema::referring_collections(view, &collection)?;
-    Ok(!Cascade::new(view, Initiator::Caller(actor), &collection, &collections)?.hidden_scopes().is_empty())
 }
 
 /// Deletes documents that have expired by a retention policy. There is no caller whose permissions would matter. Errors:
@@ -104,22 +97,15 @@ fn rewrite_referrers(view: &View, mut write: Write, rewritten: Vec<NulledReferre
     Ok(write)
 }
 
-/// The number of deleted documents in an outcome, minus the `hidden` ones, which must not be revealed to the caller. If
-/// that number is no longer known (`None`), only directly deleted documents are counted, and no cascades.
-pub fn deleted_count(outcome: Option<&Outcome>, hidden: Option<u64>) -> u64 {
+/// The number of deleted documents in an outcome, minus the `hidden` ones, which must not be revealed to the caller.
+pub fn deleted_count(outcome: Option<&Outcome>, hidden: u64) -> u64 {
     let results = match outcome {
         Some(Outcome::Applied { results, .. }) => results.as_slice(),
         _ => &[],
     };
     let deleted = results.iter().map(|result| match result {
-        OperationResult::Deleted(count) => {
-            if hidden.is_some() {
-                *count
-            } else {
-                1
-            }
-        }
+        OperationResult::Deleted(count) => *count,
         _ => 0,
     });
-    deleted.sum::<u64>().saturating_sub(hidden.unwrap_or_default())
+    deleted.sum::<u64>().saturating_sub(hidden)
 }

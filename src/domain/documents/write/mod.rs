@@ -14,8 +14,6 @@ mod cascade_permissions;
 mod delete;
 mod target;
 
-use std::collections::HashSet;
-
 use meshstore_api::{
     Error, Result,
     error::Fault,
@@ -23,7 +21,6 @@ use meshstore_api::{
     model::{
         Key, OperationResult, Outcome, Record,
         document::{self, FindAndUpdate, Inserted, Modification, Modified, NewDocument},
-        keyspace,
         transaction::Operation,
     },
 };
@@ -31,7 +28,7 @@ use meshstore_core::View;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::delete::expire;
-pub use self::delete::{delete_documents, deleted_count, may_delete_hidden};
+pub use self::delete::{delete_documents, deleted_count};
 use self::target::{Target, check_id};
 pub(crate) use self::{
     batch::Batch,
@@ -149,52 +146,10 @@ pub fn insert_documents(
 }
 
 impl Inserts {
-    /// Whether `outcome` belongs to these inserts, and not to another attempt of the request.
-    pub fn is_of(&self, outcome: Option<&Outcome>) -> bool {
-        written_ids(outcome).eq(self.items.iter().filter(|(_, error)| error.is_none()).map(|(id, _)| id.clone()))
+    /// The result of each document.
+    pub fn results(self) -> Vec<Inserted> {
+        self.items.into_iter().map(|(id, error)| Inserted { id, error: error.unwrap_or_default() }).collect()
     }
-
-    /// The result of each document. `found` is `None` if only the outcome of an earlier attempt is known.
-    pub fn results(found: Option<Self>, documents: &[NewDocument], outcome: Option<&Outcome>) -> Vec<Inserted> {
-        if let Some(Self { items, .. }) = found {
-            return items.into_iter().map(|(id, error)| Inserted { id, error: error.unwrap_or_default() }).collect();
-        }
-        // Documents without an explicit id were given generated ids, in request order.
-        let written: Vec<String> = written_ids(outcome).collect();
-        let explicit_ids: Vec<Option<String>> = documents
-            .iter()
-            .map(|document| split_id(&document.json).ok().and_then(|(explicit_id, _)| explicit_id))
-            .collect();
-        let explicit: HashSet<&String> = explicit_ids.iter().flatten().collect();
-        let mut generated_ids = written.iter().filter(|id| !explicit.contains(id));
-        let inserted: HashSet<&String> = written.iter().collect();
-        let result = |explicit_id: &Option<String>| {
-            let id = match explicit_id {
-                Some(id) => Some(id).filter(|id| inserted.contains(id)),
-                None => generated_ids.next(),
-            };
-            let message = "it was not inserted by the first attempt of this call";
-            match id {
-                Some(id) => Inserted { id: id.clone(), error: String::new() },
-                None => Inserted { id: explicit_id.clone().unwrap_or_default(), error: message.into() },
-            }
-        };
-        explicit_ids.iter().map(result).collect()
-    }
-}
-
-/// The ids of the documents that a transaction wrote.
-fn written_ids(outcome: Option<&Outcome>) -> impl Iterator<Item = String> {
-    let results = match outcome {
-        Some(Outcome::Applied { results, .. }) => results.as_slice(),
-        _ => &[],
-    };
-    results.iter().filter_map(|result| match result {
-        OperationResult::Put { key, .. } if key.scope().keyspace == keyspace::DOCUMENTS => {
-            Some(String::from_utf8_lossy(&key.user_bytes()).into_owned())
-        }
-        _ => None,
-    })
 }
 
 /// The documents that a filter matches, in id order: at most `limit`, or all if that is 0. Errors: `InvalidArgument` if
@@ -348,31 +303,6 @@ fn update_one(
         target.guard(key, Some(record))?;
     }
     Ok(differs)
-}
-
-/// Reconstructs the counts of an earlier attempt of an update from its outcome. Documents that matched but did not change are
-/// not in the outcome, so they are not counted.
-pub fn modified_from_outcome(outcome: Option<&Outcome>) -> Modified {
-    let results = match outcome {
-        Some(Outcome::Applied { results, .. }) => results.as_slice(),
-        _ => &[],
-    };
-    let mut modified = Modified::default();
-    for result in results {
-        match result {
-            OperationResult::Put { key, version: 1 } if key.scope().keyspace == keyspace::DOCUMENTS => {
-                modified.upserted_id = String::from_utf8_lossy(&key.user_bytes()).into_owned();
-            }
-            OperationResult::Put { .. } => {
-                modified.matched += 1;
-                modified.modified += 1;
-            }
-            // The one document that was found did not change: the transaction only read it.
-            OperationResult::Records(records) if results.len() == 1 => modified.matched = records.len() as u64,
-            _ => {}
-        }
-    }
-    modified
 }
 
 /// A request to replace a whole document.

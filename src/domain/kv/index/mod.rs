@@ -237,7 +237,7 @@ pub fn create(view: &View, namespace: &str, name: &str, fields: Vec<SortField>) 
         None => Namespace::new(namespace, "{}".into(), NamespaceSettings::default(), &mut scopes)?,
     };
     if found.indexes.iter().any(|index| index.name == name) {
-        return Err(Error::AlreadyExists { kind: kind::INDEX, name: display_name(found.name(), name) });
+        return Err(Error::already_exists(kind::INDEX, display_name(found.name(), name)));
     }
     if found.indexes.len() >= limits::INDEXES {
         let rule = format!("namespace {} already has {} indexes, which is the limit", found.name(), limits::INDEXES);

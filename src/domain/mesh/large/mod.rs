@@ -22,12 +22,12 @@ mod reclaim;
 
 use bytes::Bytes;
 use meshstore_api::{
-    Error, Result, limits,
+    Error, Result,
+    error::Cause,
+    limits,
     model::{
         Entry, Key, ScopeId,
-        keyspace::{
-            INDEX_MESSAGE_UPLOAD, NO_SCOPE, {self},
-        },
+        keyspace::{self, INDEX_MESSAGE_UPLOAD, NO_SCOPE},
         mail::Envelope,
         mesh::{Chunk, LargeContent, Message, Stored, UploadHeader},
         transaction::{Compare, Operation, Put, Relation, ScopeField, Transaction},
@@ -98,6 +98,7 @@ pub fn begin(upload: UploadId, announced: &UploadHeader) -> Write {
     let below_limit =
         Compare::Scope { scope: OPEN, field: ScopeField::Count, relation: Relation::Less, to: limits::OPEN_UPLOADS };
     let full = Error::ResourceExhausted {
+        cause: Cause::Overloaded,
         reason: format!("{} large messages are being stored, which is the limit", limits::OPEN_UPLOADS),
         retry_after_ms: RETRY_AFTER_MS,
     };

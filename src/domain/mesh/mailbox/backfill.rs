@@ -1,4 +1,4 @@
-//! Gives queue entries to the messages that were stored before the cluster used mailboxes.
+//! Gives queue entries to the messages that an earlier release stored without them. The leader does this once, in the background.
 //!
 //! The core orders queue entries by the revision that stored their message, so backfilled messages get the positions
 //! that they would have had. Messages of one transaction are ordered by id. Each step saves a cursor, so any leader can
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use meshstore_api::{
     Result,
     model::{
-        Entry, ScopeId, keyspace,
+        Entry, ScopeId, features, keyspace,
         transaction::{Compare, Operation, Put},
     },
 };
@@ -35,9 +35,10 @@ pub fn is_done(view: &View) -> Result<bool> {
     Ok(view.record(&SCOPE.key(DONE))?.is_some())
 }
 
-/// The next backfill step; `None` if the backfill is done. The view must show that the feature level is reached.
+/// The next backfill step; `None` if the backfill is done, or cannot begin yet.
 pub fn step(view: &View) -> Result<Option<Write>> {
-    if is_done(view)? {
+    // Until the record of this level is applied, the log may hold more messages without an entry.
+    if is_done(view)? || view.record(&features::key(features::ENGINES))?.is_none() {
         return Ok(None);
     }
     let next_key = SCOPE.key(NEXT);

@@ -17,9 +17,9 @@ use meshstore_core::{View, view::IndexEntry};
 
 use super::{
     BATCH_BYTES, check_mailbox,
+    enqueue::stores_messages,
     entry::{self, Deliveries, QueueEntry, QueuedMessage, State},
     receive::response_bytes,
-    stores_messages,
 };
 use crate::{
     Write,

@@ -8,7 +8,7 @@ use meshstore_api::{
     error::Fault,
     limits,
     model::{
-        Key, Record, ScopeId, features, keyspace,
+        Key, Record, ScopeId, keyspace,
         mail::DiscardedMail,
         transaction::{Compare, Operation, Put},
     },
@@ -49,9 +49,9 @@ impl Discards {
         }
     }
 
-    /// Adds the counter updates to a write, unless the cluster has not reached the feature level for counters.
+    /// Adds the counter updates to a write.
     pub(in crate::mesh) fn add_to(self, view: &View, write: &mut Write) -> Result<()> {
-        if self.0.is_empty() || !view.has_reached(features::MAIL)? {
+        if self.0.is_empty() {
             return Ok(());
         }
         for (key, delta) in self.0 {

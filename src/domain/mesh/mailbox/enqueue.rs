@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meshstore_api::{
     Error, Result,
+    error::Cause,
     model::{
-        Key, features,
+        Key,
         isolation::UNCOMMITTED,
         keyspace::INDEX_MESSAGE_READY,
         transaction::{Compare, Operation},
@@ -28,8 +29,7 @@ fn is_message(key: &Key) -> bool {
     key.scope() == message::TABLE.scope()
 }
 
-/// Whether a write stores messages, and so must be completed by [`enqueue`].
-pub fn stores_messages(write: &Write) -> bool {
+pub(super) fn stores_messages(write: &Write) -> bool {
     write.transaction.then.iter().any(|operation| matches!(operation, Operation::Put { key, .. } if is_message(key)))
 }
 
@@ -39,12 +39,6 @@ pub fn stores_messages(write: &Write) -> bool {
 /// Errors: `ResourceExhausted` if a mailbox is full and refuses senders.
 pub fn enqueue(view: &View, mut write: Write) -> Result<Write> {
     if !stores_messages(&write) {
-        return Ok(write);
-    }
-    let level = features::key(features::ENGINES);
-    if view.record(&level)?.is_none() {
-        // If the level is reached in the meantime, the backfill may finish before this write is applied.
-        write.guards.push(Compare::Exists { key: level, exists: false });
         return Ok(write);
     }
     let mut arrivals: BTreeMap<String, u32> = BTreeMap::new();
@@ -121,7 +115,11 @@ fn check_capacity(view: &View, write: &mut Write, mailbox: &str, growth: u64, ma
             "the mailbox {mailbox} is full: it has {length} of at most {max} messages, and {growth} more were sent; send \
              again when its receiver has caught up"
         );
-        return Err(Error::ResourceExhausted { reason, retry_after_ms: FULL_RETRY_AFTER_MS });
+        return Err(Error::ResourceExhausted {
+            cause: Cause::MailboxFull,
+            reason,
+            retry_after_ms: FULL_RETRY_AFTER_MS,
+        });
     }
     let queue = Bytes::copy_from_slice(mailbox.as_bytes());
     write.guards.push(Compare::QueueLength { queue, at_most: max - growth });

@@ -20,7 +20,7 @@
 //! the message](receive::requeue) or claims it. A message is *blocked* while an earlier one has its [ordering
 //! key](ordering), and *parked* while no [path](routing) leads to its destination.
 //!
-//! Queue entries need a feature level. Messages that were stored before it was reached get theirs from [`backfill`].
+//! Messages that an earlier release stored without a queue entry get theirs from [`backfill`].
 
 pub mod backfill;
 pub mod dead_letters;
@@ -41,7 +41,7 @@ pub mod settle;
 pub mod status;
 pub mod topics;
 
-pub use enqueue::{enqueue, stores_messages};
+pub use enqueue::enqueue;
 pub use expiry::Expire;
 use meshstore_api::{Result, limits};
 pub use ordering::Unblock;

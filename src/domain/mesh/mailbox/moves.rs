@@ -44,7 +44,7 @@ pub fn step(view: &View) -> Result<Option<Write>> {
     let moves = mail_moves::pending(view)?;
     // A move finds messages by their queue entries.
     if !moves.is_empty() && !backfill::is_done(view)? {
-        return backfill::step(view);
+        return Ok(None);
     }
     let mut write = Write::default();
     for pending in moves.into_iter().take(limits::MAILBOX_BATCH) {

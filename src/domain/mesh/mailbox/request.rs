@@ -96,7 +96,7 @@ impl Request {
         // The id is derived from the caller's input, so it must not be able to overwrite another sender's message.
         let id = topics::id_text(self.id);
         if view.record(&message::key(&id)?)?.is_some() {
-            return Err(Error::AlreadyExists { kind: kind::MESSAGE, name: id });
+            return Err(Error::already_exists(kind::MESSAGE, id));
         }
         let (mut write, _) = self.outbox.with_receivers(resolve)?.decide(view, &[], 0)?;
         write.guards.push(Compare::Exists { key: self.key(), exists: false });

@@ -13,7 +13,7 @@ use std::{
 };
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use meshstore_api::{Error, Result, proto::v1::IssuerReport};
+use meshstore_api::{Error, Result, error::Cause, proto::v1::IssuerReport};
 use serde_json::{Map, Value};
 use tokio::{
     sync::{Notify, Semaphore, watch},
@@ -257,10 +257,7 @@ impl Issuer {
     }
 
     fn unavailable(&self, reason: &str) -> Error {
-        Error::Unavailable {
-            reason: format!("the issuer {} cannot be asked: {reason}", self.config.issuer),
-            leader: None,
-        }
+        Error::unavailable(Cause::Other, format!("the issuer {} cannot be asked: {reason}", self.config.issuer))
     }
 }
 

@@ -27,7 +27,6 @@ use meshstore_api::{
     model::{
         Outcome,
         audit::{Entry, Rules, is_operation},
-        features,
         insight::{DocumentRetention, RetentionStatus},
     },
     redact,
@@ -360,7 +359,7 @@ impl Pass<'_> {
 
     async fn propose(&self, write: Write) -> Result<DeleteOutcome> {
         let collection = &self.policy.retained.collection;
-        let write = match self.expiry.audited.on && self.node.has_reached(features::AUDIT) {
+        let write = match self.expiry.audited.on {
             true => write.audited(&Entry {
                 service: collection.split('.').next().unwrap_or_default().into(),
                 principal: format!("node/{}", self.node.id()),

@@ -18,7 +18,12 @@ use http::{
     HeaderMap, HeaderValue, StatusCode,
     header::{AUTHORIZATION, ORIGIN, SET_COOKIE},
 };
-use meshstore_api::{Error, Result, error::Fault, limits, model::Principal};
+use meshstore_api::{
+    Error, Result,
+    error::{Cause, Fault},
+    limits,
+    model::Principal,
+};
 use meshstore_platform::{
     config::{Config, Tls},
     net::Proof,
@@ -138,8 +143,7 @@ impl Login {
     pub(super) async fn user(&self, headers: &HeaderMap) -> Result<Option<Principal>> {
         let Some(authorization) = self.authorization(headers) else { return Ok(None) };
         let headers = HeaderMap::from_iter([(AUTHORIZATION, authorization)]);
-        let timed_out =
-            |_| Error::Unavailable { reason: "the token's issuer has not sent its keys yet".into(), leader: None };
+        let timed_out = |_| Error::unavailable(Cause::Other, "the token's issuer has not sent its keys yet");
         timeout(POLL_KEY_WAIT, self.security.fetch_missing_key(&headers)).await.map_err(timed_out)?;
         self.security.authenticate(&Proof::Encrypted, &headers).map(Some)
     }

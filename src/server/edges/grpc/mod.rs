@@ -11,7 +11,6 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use meshstore_api::limits;
 use meshstore_node::Node;
 use tonic::{Status, body::Body, service::Routes};
 use tower::{BoxError, Layer as _, Service};
@@ -50,13 +49,8 @@ fn serve(
     Box::pin(async move { Ok(middleware.serve(head, body).await.unwrap_or_else(Status::into_http)) })
 }
 
-/// The services for the peer listener, which serve calls that other nodes forward.
-pub fn forwarded_routes(node: &Arc<Node>, state: ServiceState, authority: Option<Arc<Authority>>) -> Routes {
-    limited_forwarded_routes(node, state, authority, &Arc::new(LoadLimits::new(limits::CALLS_PER_PRINCIPAL)))
-}
-
-/// The routes for forwarded calls, which share their limits with the node's other calls.
-pub(crate) fn limited_forwarded_routes(
+/// The peer listener's routes for forwarded calls, which share their limits with the node's other calls.
+pub(crate) fn forwarded_routes(
     node: &Arc<Node>,
     state: ServiceState,
     authority: Option<Arc<Authority>>,

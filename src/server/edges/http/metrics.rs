@@ -5,7 +5,10 @@ use meshstore_api::model::{
     health::{Health, MeshHealth, NodeState},
     mail::TotalsReport,
 };
-use meshstore_domain::{mesh::mailbox, presence::meshes::Meshes};
+use meshstore_domain::{
+    mesh::mailbox,
+    presence::{health::Observer, meshes::Meshes},
+};
 use meshstore_node::{Counts, Node, Status, WatchCounts};
 use meshstore_platform::metrics::{Text, resident_bytes};
 
@@ -247,7 +250,7 @@ fn write_mailboxes(node: &Node, text: &mut Text) {
 
 /// Totals only, as for mailboxes.
 fn write_meshes(node: &Node, text: &mut Text) {
-    let observer = services::presence::observer(node);
+    let observer = Observer { wall_ms: node.wall_ms() };
     let read = || -> meshstore_api::Result<Vec<MeshHealth>> {
         let view = node.local_view()?;
         Meshes::read(&view)?.iter().map(|mesh| observer.health(&view, mesh)).collect()

@@ -3,14 +3,17 @@
 
 use std::future::pending;
 
-use http_body_util::Full;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
-use tower::Layer as _;
 
 use super::*;
-use crate::{compat::layers::LimitLayer, middleware::load_limits::LoadLimits};
-
-const PUT: &str = "/meshstore.v1.Mesh/PutState";
+use crate::{
+    edges::grpc::Grpc,
+    middleware::{
+        Middleware,
+        load_limits::LoadLimits,
+        testing::{PUT, handlers},
+    },
+};
 
 /// A listener with a single connection.
 struct SingleConnection(Option<DuplexStream>);
@@ -48,8 +51,9 @@ impl StalledClient {
         let mut headers = vec![0x83, 0x86, 0x04, u8::try_from(path.len()).unwrap()];
         headers.extend(path.as_bytes());
         headers.extend(b"\x01\x04node");
-        // Flags: end of headers, end of stream.
-        self.send(1, 0x4 | 0x1, 1, &headers).await;
+        // The flags end the headers, and after an empty message the stream.
+        self.send(1, 0x4, 1, &headers).await;
+        self.send(0, 0x1, 1, &[0; 5]).await;
     }
 
     /// Reads until the connection is closed. Returns the bytes of the response, and the number of pings.
@@ -79,11 +83,9 @@ impl StalledClient {
 #[tokio::test(start_paused = true)]
 async fn a_client_that_never_reads_is_disconnected_even_if_it_acks_pings() {
     const WINDOW: usize = 65_535;
-    let load_limits = Arc::new(LoadLimits::new(2));
-    let handler = |_: Request<Body>| async {
-        Ok::<_, Infallible>(Response::new(Body::new(Full::new(Bytes::from(vec![7; 4 * WINDOW])))))
-    };
-    let api = Api::new(LimitLayer(Arc::clone(&load_limits)).layer(tower::service_fn(handler)));
+    let middleware = Middleware::plain(LoadLimits::new(2), handlers(4 * WINDOW).0);
+    let load_limits = Arc::clone(&middleware.load_limits);
+    let api = Api::new(Grpc(Arc::new(middleware)));
     let (client_io, server_io) = duplex(1 << 20);
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let serving = tokio::spawn(serve(

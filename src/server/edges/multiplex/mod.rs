@@ -12,6 +12,8 @@
 //! announces this in the stream and finishes the calls that still arrive until the client ends it. The client makes its next
 //! calls on another connection.
 
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 #[cfg(test)]
 mod tests;
 

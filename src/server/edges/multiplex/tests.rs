@@ -73,7 +73,7 @@ impl Fixture {
             }
         });
         let (drain, drained) = watch::channel(false);
-        let service = Multiplex::new(BoxCloneSyncService::new(handlers), drained);
+        let service = Multiplex::scripted(BoxCloneSyncService::new(handlers), drained);
         let (client_io, server_io) = tokio::io::duplex(1 << 16);
         let server = Server::builder().add_service(calls_server::CallsServer::new(service));
         tokio::spawn(server.serve_with_incoming(tokio_stream::iter([Ok::<_, io::Error>(server_io)])));

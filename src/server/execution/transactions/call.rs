@@ -15,7 +15,6 @@ use meshstore_api::{
 use meshstore_core::{
     View,
     pending::CommittedState,
-    results::CallResult,
     scope::{Account, Scope},
     transaction_view::SharedReads,
     view::Source,
@@ -28,7 +27,7 @@ use meshstore_node::Request;
 use tokio::{sync::OwnedMutexGuard, time::Instant};
 
 use super::{Ending, OpenTransaction, TransactionHost, Transactions, exhausted, lock};
-use crate::execution::{Core, audit::PendingEntry, permissions::Permit};
+use crate::execution::{Core, Proposed, audit::PendingEntry, permissions::Permit};
 
 /// A call inside a transaction.
 pub struct TransactionCall<'a, H: TransactionHost> {
@@ -78,7 +77,7 @@ impl<'a, H: TransactionHost> TransactionCall<'a, H> {
     fn base(&self) -> Result<Arc<View>> {
         match &self.slot.snapshot {
             Some(snapshot) => Ok(Arc::clone(snapshot)),
-            None => Ok(Arc::new(self.store.at_hand()?)),
+            None => Ok(Arc::new(self.store.local_view()?)),
         }
     }
 
@@ -138,8 +137,9 @@ impl<'a, H: TransactionHost> TransactionCall<'a, H> {
     }
 
     /// Buffers a write in the transaction, and returns the outcome that it would have.
-    fn stage(&self, request: &Request, result: Option<&CallResult>) -> Result<Outcome> {
-        let Request { attempt, guards, transaction: requested, .. } = request;
+    fn stage(&self, request: &Request) -> Result<Outcome> {
+        // The term does not matter: a transaction ends with its term.
+        let Request { attempt, guards, transaction: requested, result, .. } = request;
         let mut transaction = lock(&self.slot.transaction);
         if let Some(outcome) = transaction.earlier_outcome(*attempt) {
             return Ok(outcome);
@@ -156,7 +156,7 @@ impl<'a, H: TransactionHost> TransactionCall<'a, H> {
             Ok(outcome)
         });
         let mut outcome = self.abort_on_error(staged)?;
-        if let Some((attempt, result)) = attempt.zip(result) {
+        if let Some((attempt, result)) = attempt.zip(result.as_ref()) {
             transaction.keep_result(attempt, result, &mut outcome);
         }
         self.slot.set_memory_bytes(transaction.memory_bytes());
@@ -243,7 +243,7 @@ impl Source for SnapshotSource {
 }
 
 impl<H: TransactionHost> Core for TransactionCall<'_, H> {
-    fn at_hand(&self) -> Result<View> {
+    fn local_view(&self) -> Result<View> {
         self.overlay(self.base()?)
     }
 
@@ -287,28 +287,8 @@ impl<H: TransactionHost> Core for TransactionCall<'_, H> {
         Ok((self.overlay(Arc::new(base))?, stamp))
     }
 
-    async fn propose(&self, request: Request, _deadline: Instant) -> Result<Outcome> {
-        self.stage(&request, None)
-    }
-
-    /// Always true: the results stay in the memory of this node.
-    async fn keeps_results(&self, _deadline: Instant) -> bool {
-        true
-    }
-
-    async fn propose_with_result(
-        &self,
-        _term: Option<u64>,
-        request: Request,
-        result: &CallResult,
-        _deadline: Instant,
-    ) -> Result<Outcome> {
-        self.stage(&request, Some(result))
-    }
-
-    /// Always true: the commit widens the guards if it must.
-    async fn checks_index_ranges(&self, _deadline: Instant) -> bool {
-        true
+    async fn propose(&self, request: Request, _deadline: Instant) -> Result<Proposed> {
+        self.stage(&request).map(Proposed::from)
     }
 
     async fn refuse(
@@ -346,17 +326,13 @@ impl<H: TransactionHost> Core for TransactionCall<'_, H> {
         self.counts_reads.store(true, Ordering::Relaxed);
     }
 
-    fn written_down(&self, audit_entry: &PendingEntry) {
+    fn mark_audited(&self, audit_entry: &PendingEntry) {
         audit_entry.mark_written();
         lock(&self.slot.audit_entries).push(audit_entry.clone());
     }
 
     fn is_healthy(&self) -> bool {
         self.store.is_healthy()
-    }
-
-    async fn require(&self, level: u32, deadline: Instant) -> Result<()> {
-        self.store.require(level, deadline).await
     }
 }
 

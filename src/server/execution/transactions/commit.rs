@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use meshstore_api::{
     Error, Result,
-    model::{Outcome, ReadMode, Refusal, ScopeId, key, lease::Fence, proposal::Guards, transaction::Compare},
+    model::{Outcome, ReadMode, Refusal, ScopeId, key, lease::Fence, transaction::Compare},
 };
 use meshstore_core::{index_range, pending::CommittedState, view::Source};
 use meshstore_domain::{Meaning, lock as fencing, transaction};
@@ -98,30 +98,20 @@ impl Transactions {
         slot: &Arc<OpenTransaction>,
         mut is_in_doubt: bool,
     ) -> Result<u64> {
-        let Caller { principal, attempt, deadline, fence, .. } = caller.clone();
+        let Caller { deadline, fence, .. } = caller.clone();
         let (mut guards, transaction) = lock(&slot.transaction).commit();
         guards.extend(fence.as_ref().map(fencing::guard));
-        if guards.iter().any(index_range::is_guard) && !store.checks_index_ranges(deadline).await {
-            index_range::widen(&mut guards);
-        }
         if Bug::RangeTooNarrow.is_on() {
             end_ranges_at_last_entry(&mut guards, slot);
         }
         for _ in 0..MAX_PROPOSALS {
-            let compares = Guards { compares: guards.clone(), ..Guards::default() };
-            let principal = principal.clone();
-            let transaction = transaction.clone();
-            let request = Request {
-                principal,
-                attempt,
-                guards: compares,
-                transaction,
-                permit: proposal_permit(lock(&slot.permit).as_ref()),
-            };
+            // Each call has applied the rules to its own writes. The commit depends on the permissions of them all.
+            let permit = proposal_permit(lock(&slot.permit).as_ref());
+            let request = Request { permit, ..caller.request(guards.clone(), transaction.clone()) };
             // This is set before anything is sent, so that it is right if the caller gives up while waiting.
             *lock(&slot.phase) = Phase::InDoubt(call_id(caller));
             let outcome = match store.propose(request, deadline).await {
-                Ok(outcome) => outcome,
+                Ok(proposed) => proposed.outcome,
                 // A permission that the transaction relied on has been revoked.
                 Err(error @ Error::PermissionDenied(_)) => {
                     return self.abort_after_race(store, caller, slot, error, is_in_doubt).await;
@@ -293,7 +283,8 @@ fn commit_result<H: TransactionHost>(store: &H, caller: &Caller, guards: &[Compa
     let Outcome::Refused { refusal, .. } = &outcome else {
         return Ok(Meaning::default().translate(outcome, caller.attempt.map(|attempt| attempt.session))?.revision);
     };
-    let error = store.at_hand().and_then(|view| transaction::commit_error(&view, &caller.principal, guards, refusal));
+    let error =
+        store.local_view().and_then(|view| transaction::commit_error(&view, &caller.principal, guards, refusal));
     Err(error.unwrap_or_else(|_| Error::Refused("its writes conflict with what others have written".into())))
 }
 

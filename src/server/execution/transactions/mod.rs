@@ -39,9 +39,11 @@ use std::{
 };
 
 use meshstore_api::{
-    Error, Result, limits,
+    Error, Result,
+    error::Cause,
+    limits,
     model::{
-        ReadMode, ScopeId, features,
+        ReadMode, ScopeId,
         isolation::{Isolation, TransactionStart},
         lease::Fence,
     },
@@ -255,11 +257,10 @@ impl Transactions {
             let rule = format!("must be at most {}", limits::TRANSACTION_TIMEOUT_MAX_MS);
             return Err(Error::invalid("timeout_ms", timeout_ms.to_string(), rule));
         }
-        store.require(features::TRANSACTIONS, deadline).await?;
         // The linearizable read ensures that the transaction sees every write acknowledged before. Its view expires at
         // the call's deadline, so a separate view is opened for the transaction.
         store.read(ReadMode::Linearizable, None, deadline).await?;
-        let base = store.at_hand()?;
+        let base = store.local_view()?;
         let revision = base.revision();
         let timeout = Duration::from_millis(timeout_ms);
         let id = Id { node: store.id(), term: store.leads().ok_or_else(not_leading)?, number: store.id_parts().1 };
@@ -339,6 +340,7 @@ impl Transactions {
         let began = Instant::now();
         let turn = tokio::time::timeout_at(deadline, Arc::clone(&slot.turn).lock_owned()).await;
         let turn = turn.map_err(|_| Error::DeadlineExceeded {
+            cause: Cause::Other,
             deadline_ms: u64::try_from(deadline.saturating_duration_since(began).as_millis()).unwrap_or(u64::MAX),
             waiting_for: "another call of the same transaction to finish".into(),
             may_have_applied: false,
@@ -364,7 +366,7 @@ impl Transactions {
         deadline: Instant,
     ) -> Result<TransactionCall<'a, H>> {
         if let Some(fence) = fence
-            && fencing::check_fence(&store.at_hand()?, fence).is_err()
+            && fencing::check_fence(&store.local_view()?, fence).is_err()
         {
             fencing::check_fence(&store.read(ReadMode::Linearizable, None, deadline).await?.0, fence)?;
         }
@@ -417,14 +419,11 @@ fn lost_error() -> Error {
 }
 
 fn not_leading() -> Error {
-    Error::Unavailable {
-        reason: "this node is not the leader, and only the leader keeps transactions".into(),
-        leader: None,
-    }
+    Error::unavailable(Cause::NotLeader, "this node is not the leader, and only the leader keeps transactions")
 }
 
 fn exhausted(reason: String) -> Error {
-    Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS }
+    Error::ResourceExhausted { cause: Cause::Overloaded, reason, retry_after_ms: RETRY_AFTER_MS }
 }
 
 impl OpenTransaction {

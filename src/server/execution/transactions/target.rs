@@ -4,12 +4,12 @@ use meshstore_api::{
     Result,
     model::{Outcome, ReadMode, ReadStamp, ScopeId, lease::Fence, session::Attempt},
 };
-use meshstore_core::{View, results::CallResult, scope::Account};
+use meshstore_core::{View, scope::Account};
 use meshstore_node::Request;
 use tokio::time::Instant;
 
 use super::{TransactionCall, TransactionHost, Transactions};
-use crate::execution::{Core, audit::PendingEntry};
+use crate::execution::{Core, Proposed, audit::PendingEntry};
 
 /// The store or transaction on which a call is executed.
 pub enum Target<'a, H: TransactionHost> {
@@ -42,17 +42,17 @@ impl<'a, H: TransactionHost> Target<'a, H> {
 
 // The futures of rare paths are boxed. Otherwise they would enlarge the future of every call, which is copied several times.
 impl<H: TransactionHost> Core for Target<'_, H> {
-    fn at_hand(&self) -> Result<View> {
+    fn local_view(&self) -> Result<View> {
         match self {
-            Self::Store(store) => store.at_hand(),
-            Self::Inside(inside) => inside.at_hand(),
+            Self::Store(store) => store.local_view(),
+            Self::Inside(inside) => inside.local_view(),
         }
     }
 
-    fn at_hand_until(&self, deadline: Instant) -> Result<View> {
+    fn local_view_until(&self, deadline: Instant) -> Result<View> {
         match self {
-            Self::Store(store) => store.at_hand_until(deadline),
-            Self::Inside(inside) => inside.at_hand_until(deadline),
+            Self::Store(store) => store.local_view_until(deadline),
+            Self::Inside(inside) => inside.local_view_until(deadline),
         }
     }
 
@@ -77,42 +77,10 @@ impl<H: TransactionHost> Core for Target<'_, H> {
         }
     }
 
-    async fn propose(&self, request: Request, deadline: Instant) -> Result<Outcome> {
-        self.propose_in(None, request, deadline).await
-    }
-
-    async fn propose_in(&self, term: Option<u64>, request: Request, deadline: Instant) -> Result<Outcome> {
+    async fn propose(&self, request: Request, deadline: Instant) -> Result<Proposed> {
         match self {
-            Self::Store(store) => store.propose_in(term, request, deadline).await,
-            // A transaction ends with its term anyway.
+            Self::Store(store) => store.propose(request, deadline).await,
             Self::Inside(inside) => Box::pin(inside.propose(request, deadline)).await,
-        }
-    }
-
-    async fn keeps_results(&self, deadline: Instant) -> bool {
-        match self {
-            Self::Store(store) => store.keeps_results(deadline).await,
-            Self::Inside(inside) => inside.keeps_results(deadline).await,
-        }
-    }
-
-    async fn propose_with_result(
-        &self,
-        term: Option<u64>,
-        request: Request,
-        result: &CallResult,
-        deadline: Instant,
-    ) -> Result<Outcome> {
-        match self {
-            Self::Store(store) => store.propose_with_result(term, request, result, deadline).await,
-            Self::Inside(inside) => inside.propose_with_result(term, request, result, deadline).await,
-        }
-    }
-
-    async fn checks_index_ranges(&self, deadline: Instant) -> bool {
-        match self {
-            Self::Store(store) => store.checks_index_ranges(deadline).await,
-            Self::Inside(inside) => inside.checks_index_ranges(deadline).await,
         }
     }
 
@@ -162,17 +130,10 @@ impl<H: TransactionHost> Core for Target<'_, H> {
         }
     }
 
-    fn written_down(&self, audit_entry: &PendingEntry) {
+    fn mark_audited(&self, audit_entry: &PendingEntry) {
         match self {
-            Self::Store(store) => store.written_down(audit_entry),
-            Self::Inside(inside) => inside.written_down(audit_entry),
-        }
-    }
-
-    async fn require(&self, level: u32, deadline: Instant) -> Result<()> {
-        match self {
-            Self::Store(store) => store.require(level, deadline).await,
-            Self::Inside(inside) => inside.require(level, deadline).await,
+            Self::Store(store) => store.mark_audited(audit_entry),
+            Self::Inside(inside) => inside.mark_audited(audit_entry),
         }
     }
 }

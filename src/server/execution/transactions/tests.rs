@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, ops::Bound};
 
 use bytes::Bytes;
 use meshstore_api::{
-    error::Fault,
+    error::{Cause, Fault},
     model::{
         Outcome, Principal, ReadStamp, Refusal,
         document::{Declaration, IndexSpec, Modification},
@@ -21,7 +21,7 @@ use meshstore_domain::{
 use meshstore_node::Request;
 
 use super::{expiry::SWEEP_INTERVAL, *};
-use crate::execution::{Caller, Decision, change};
+use crate::execution::{Caller, Decision, DependsOn, Proposed, change};
 
 #[derive(Clone, Default)]
 struct Pairs(BTreeMap<Bytes, Bytes>);
@@ -126,7 +126,7 @@ impl SingleNode {
                 self.apply(proposal);
                 Err(unknown())
             }
-            Some(ProposalOutcome::Refused) => Err(Error::Unavailable { reason: "no leader".into(), leader: None }),
+            Some(ProposalOutcome::Refused) => Err(Error::unavailable(Cause::NoLeader, "no leader")),
             Some(ProposalOutcome::Delayed) => {
                 lock(&self.0).delayed.push(proposal);
                 Err(unknown())
@@ -148,7 +148,7 @@ impl SingleNode {
     }
 
     fn value(&self, key: &str) -> Option<Bytes> {
-        values::get(&self.at_hand().unwrap(), key).ok().map(|stored| stored.value)
+        values::get(&self.local_view().unwrap(), key).ok().map(|stored| stored.value)
     }
 
     fn put(&self, key: &str, value: &str) {
@@ -166,7 +166,7 @@ fn unknown() -> Error {
 }
 
 impl Core for SingleNode {
-    fn at_hand(&self) -> Result<View> {
+    fn local_view(&self) -> Result<View> {
         let store = lock(&self.0);
         let newest = || (store.state.meta().revision, store.pairs.clone());
         let (revision, pairs) = store.stale_state.clone().unwrap_or_else(newest);
@@ -179,14 +179,14 @@ impl Core for SingleNode {
 
     async fn read(&self, _: ReadMode, revision: Option<u64>, _: Instant) -> Result<(View, ReadStamp)> {
         lock(&self.0).stale_state = None;
-        let view = self.at_hand()?;
+        let view = self.local_view()?;
         assert!(revision.is_none_or(|revision| revision == view.revision()), "no older one is kept here");
         Ok((view, ReadStamp::default()))
     }
 
-    async fn propose(&self, request: Request, _: Instant) -> Result<Outcome> {
+    async fn propose(&self, request: Request, _: Instant) -> Result<Proposed> {
         let Request { attempt, guards, transaction, .. } = request;
-        self.submit(proposal(attempt, guards, Action::Transact(transaction))).await
+        self.submit(proposal(attempt, guards, Action::Transact(transaction))).await.map(Proposed::from)
     }
 
     async fn refuse(&self, _: String, attempt: Attempt, reason: String, _: Instant) -> Result<Outcome> {
@@ -201,10 +201,6 @@ impl Core for SingleNode {
 
     fn is_healthy(&self) -> bool {
         true
-    }
-
-    async fn require(&self, _: u32, _: Instant) -> Result<()> {
-        Ok(())
     }
 }
 
@@ -236,7 +232,14 @@ fn soon() -> Instant {
 
 fn caller(sequence: u64, attempt: u32) -> Caller {
     let attempt = Attempt { session: 1, sequence, answered_below: 1, attempt, request: None };
-    Caller { principal: "ada".into(), attempt: Some(attempt), deadline: soon(), fence: None, slip: None, permit: None }
+    Caller {
+        principal: "ada".into(),
+        attempt: Some(attempt),
+        deadline: soon(),
+        fence: None,
+        audit_entry: None,
+        permit: None,
+    }
 }
 
 fn without_session() -> Caller {
@@ -247,8 +250,13 @@ async fn put(transactions: &Transactions, host: &SingleNode, id: &str, key: &str
     let write = values::put(key, value.to_owned().into()).unwrap();
     let principal = "ada".into();
     let guards = Guards::default();
-    let request = Request { principal, attempt: None, guards, transaction: write.transaction, permit: None };
-    transactions.begin_call(host, id, "ada", None, soon()).await?.propose(request, soon()).await
+    let request = Request { guards, ..Request::new(principal, Vec::new(), write.transaction) };
+    transactions
+        .begin_call(host, id, "ada", None, soon())
+        .await?
+        .propose(request, soon())
+        .await
+        .map(|proposed| proposed.outcome)
 }
 
 /// Begins a transaction that writes `key`.
@@ -320,7 +328,7 @@ async fn overtaken_in_doubt(transactions: &Transactions, host: &SingleNode) -> S
     host.put("key", "0");
     let id = transactions.begin(host, "ada", Options::default(), soon()).await.unwrap().id;
     let inside = transactions.begin_call(host, &id, "ada", None, soon()).await.unwrap();
-    values::get(&inside.at_hand().unwrap(), "key").unwrap();
+    values::get(&inside.local_view().unwrap(), "key").unwrap();
     drop(inside);
     put(transactions, host, &id, "key", "1").await.unwrap();
     host.next(ProposalOutcome::Delayed);
@@ -483,7 +491,7 @@ async fn a_call_waits_for_the_previous_call_until_its_deadline() {
 async fn a_new_leader_decides_nothing_until_it_has_all_acknowledged_writes() {
     let one = SingleNode::new();
     one.put("a", "1");
-    let revision = one.at_hand().unwrap().revision();
+    let revision = one.local_view().unwrap().revision();
     let pairs = lock(&one.0).pairs.clone();
     one.put("b", "1");
     lock(&one.0).stale_state = Some((revision, pairs));
@@ -492,7 +500,7 @@ async fn a_new_leader_decides_nothing_until_it_has_all_acknowledged_writes() {
         let found = ["a", "b"].into_iter().filter(|key| values::get(view, key).is_ok()).count();
         Ok(Decision { write: Some(values::put("found", found.to_string().into())?), found })
     };
-    let done = change(&one, without_session(), decide).await.unwrap();
+    let done = change(&one, without_session(), DependsOn::View, decide).await.unwrap();
     assert_eq!((done.found, one.value("found").as_deref()), (Some(2), Some(b"2".as_slice())));
 }
 
@@ -500,14 +508,21 @@ async fn a_new_leader_decides_nothing_until_it_has_all_acknowledged_writes() {
 async fn a_transient_error_on_a_retry_does_not_close_the_call() {
     let host = SingleNode::new();
     let write = || values::put("key", "value".into()).map(|write| Decision { write: Some(write), found: () });
-    let busy = || Error::ResourceExhausted { reason: "an index is being built".into(), retry_after_ms: 200 };
-    let first = change(&host, caller(1, 2), |_| Err::<Decision<()>, _>(busy())).await;
+    let busy = || Error::ResourceExhausted {
+        cause: Cause::Overloaded,
+        reason: "an index is being built".into(),
+        retry_after_ms: 200,
+    };
+    let first = change(&host, caller(1, 2), DependsOn::View, |_| Err::<Decision<()>, _>(busy())).await;
     assert_eq!(first.err(), Some(busy()));
-    assert_eq!(change(&host, caller(1, 3), |_| write()).await.unwrap().revision, 2);
+    assert_eq!(change(&host, caller(1, 3), DependsOn::View, |_| write()).await.unwrap().revision, 2);
     // A final error closes the call: it cannot succeed later.
     let wrong = || Error::invalid("key", "", "wrong");
-    assert_eq!(change(&host, caller(2, 2), |_| Err::<Decision<()>, _>(wrong())).await.err(), Some(wrong()));
-    assert!(change(&host, caller(2, 3), |_| write()).await.is_err());
+    assert_eq!(
+        change(&host, caller(2, 2), DependsOn::View, |_| Err::<Decision<()>, _>(wrong())).await.err(),
+        Some(wrong())
+    );
+    assert!(change(&host, caller(2, 3), DependsOn::View, |_| write()).await.is_err());
 }
 
 /// Whether an upsert that found no open ticket of Ada is still applied after another update.
@@ -528,10 +543,10 @@ fn upsert_survives(filter: &str, update: &str) -> bool {
             new_id: new_id.into(),
             ..Modification::default()
         };
-        documents::write::update(&node.at_hand().unwrap(), &actor, TICKETS, &modification).unwrap().0
+        documents::write::update(&node.local_view().unwrap(), &actor, TICKETS, &modification).unwrap().0
     };
     let declaration = Declaration { indexes: Some(vec![IndexSpec::ascending("by")]), ..Declaration::default() };
-    let view = node.at_hand().unwrap();
+    let view = node.local_view().unwrap();
     assert!(apply(documents::collection::declare_collection(&view, &actor, TICKETS, &declaration, true).unwrap().0));
     assert!(apply(upsert(r#"{"by": "ada"}"#, r#"{"state": "closed"}"#, "first")));
     assert!(apply(upsert(r#"{"by": "bob"}"#, r#"{"state": "open"}"#, "second")));

@@ -15,7 +15,7 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use http_body::{Body as HttpBody, Frame, SizeHint};
-use meshstore_api::error::Error;
+use meshstore_api::error::{Cause, Error};
 use tonic::{Status, metadata::MetadataValue};
 
 use super::{BoxError, FORWARDED, too_large};
@@ -192,8 +192,8 @@ where
 
 /// The response to a call that arrived damaged.
 pub(super) fn damaged() -> Status {
-    let reason = "the call was damaged in transit between two nodes, and was not executed".into();
-    let mut status = Status::from(Error::Unavailable { reason, leader: None });
+    let reason = "the call was damaged in transit between two nodes, and was not executed";
+    let mut status = Status::from(Error::unavailable(Cause::Other, reason));
     status.metadata_mut().insert(DAMAGED, MetadataValue::from_static("1"));
     status
 }

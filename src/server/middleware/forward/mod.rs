@@ -29,7 +29,11 @@ use futures_util::{
     future::{BoxFuture, Either, MapOk, ready},
 };
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Request, Response, Version, header};
-use meshstore_api::{error::Error, limits, model::Principal};
+use meshstore_api::{
+    error::{Cause, Error},
+    limits,
+    model::Principal,
+};
 use meshstore_raft::{
     network::{Lane, Link, Peers, identity},
     peer::Caller,
@@ -117,8 +121,6 @@ pub trait Leadership: Send + Sync + 'static {
 pub(crate) struct Forwarder {
     pub(crate) leadership: Arc<dyn Leadership>,
     pub(crate) peers: Arc<Peers>,
-    /// Maps errors to statuses.
-    pub(crate) status: fn(&Error) -> Status,
 }
 
 /// The node to which a call is forwarded.
@@ -132,7 +134,7 @@ impl Peer<'_> {
     pub(crate) async fn call(self, head: &Head, payload: Payload) -> Result<Reply, Status> {
         let Self { forwarder, id, member } = self;
         let response = forwarder.send(id, &member, head.origin.grantee(), head.to_http(payload.into_body())).await;
-        Reply::from_http(response.map_err(|error| (forwarder.status)(&error))?)
+        Reply::from_http(response?)
     }
 }
 
@@ -149,7 +151,7 @@ impl Forwarder {
     }
 
     /// Forwards a call and its response. An `Err` is this node's own response.
-    pub(crate) async fn send(
+    async fn send(
         &self,
         id: NodeId,
         member: &Member,
@@ -157,7 +159,11 @@ impl Forwarder {
         request: Request<Body>,
     ) -> Result<Response<Body>, Error> {
         tracing::debug!(leader = id, "passed on to the leader");
-        let unavailable = |reason: String| Error::Unavailable { reason, leader: Some(member.client_address.clone()) };
+        let unavailable = |reason: String| Error::Unavailable {
+            cause: Cause::Unreachable,
+            reason,
+            leader: Some(member.client_address.clone()),
+        };
         let (mut parts, body) = request.into_parts();
         let timeout = time_allowed(&parts.headers)?;
         let deadline = Instant::now() + timeout;
@@ -189,7 +195,7 @@ impl Forwarder {
             Ok(Ok(mut response)) => {
                 let lost = Error::Unknown(format!("the response of the leader, node {id}, was interrupted or damaged"));
                 if !has_status(response.headers()) {
-                    let lost = (self.status)(&lost);
+                    let lost = Status::from(lost);
                     let peers = self.peers.clone();
                     let discard = Box::new(move || peers.discard_connection(id, Lane::Forward));
                     return Ok(response.map(|body| Body::new(ResponseBody::new(body, number, lost, discard))));
@@ -216,6 +222,7 @@ impl Forwarder {
             Ok(Err(error)) if !is_timeout(&error) => error,
             _ => {
                 return Err(Error::DeadlineExceeded {
+                    cause: Cause::Other,
                     deadline_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
                     waiting_for: format!("the leader, node {id}"),
                     may_have_applied: sent.any(),

@@ -38,7 +38,9 @@ use tonic::{
 };
 
 use super::*;
-use crate::compat::layers::{Forward, ForwardLayer};
+use crate::middleware::{Middleware, dispatch::Handlers, load_limits::LoadLimits, request};
+
+const OPEN_SESSION: &str = "/meshstore.v1.Session/OpenSession";
 
 /// The forwarded caller and the headers of a call.
 type ReceivedCall = (Option<Forwarded>, MetadataMap);
@@ -108,18 +110,6 @@ fn identity(node: NodeId) -> Identity {
     Identity::new(node, 0xD0 + u128::from(node), Some(0xC))
 }
 
-/// Maps errors to statuses, as far as these tests need it.
-fn status(error: &Error) -> Status {
-    let code = match error {
-        Error::InvalidArgument { .. } => Code::InvalidArgument,
-        Error::Unavailable { .. } => Code::Unavailable,
-        Error::Unknown(_) => Code::Unknown,
-        Error::DeadlineExceeded { .. } => Code::DeadlineExceeded,
-        _ => Code::Internal,
-    };
-    Status::new(code, format!("{error}; may have applied: {}", error.may_have_applied()))
-}
-
 fn member(peer_address: String, node: NodeId) -> Member {
     Member { peer_address, client_address: format!("client-of-{node}:1"), directory: 0xD0 + u128::from(node) }
 }
@@ -137,6 +127,7 @@ async fn leader(service: Service) -> (LeaderView, Served) {
 struct Follower {
     leadership: Arc<FakeLeadership>,
     service: Service,
+    middleware: Arc<Middleware>,
     channel: Channel,
     _served: Served,
 }
@@ -146,16 +137,21 @@ async fn follower(view: LeaderView) -> Follower {
     let (listener, address) = bind().await;
     let leadership = Arc::new(FakeLeadership(Mutex::new(view)));
     let service = Service { name: 1, ..Service::default() };
-    let layer = ForwardLayer::new(Forward {
-        leadership: leadership.clone(),
-        peers: Peers::new(net.clone(), identity(1), Arc::new(Freshness::new(Arc::new(RealClock))), disk_space()),
-        status,
-        principal: |_| Principal::Service("billing".into()),
-    });
-    let router = Server::builder().layer(layer).add_service(SessionServer::new(service.clone()));
-    let _served = serve(router, listener);
+    let mut handlers = Handlers::default();
+    handlers.unary(
+        OPEN_SESSION,
+        &Arc::new(service.clone()),
+        |service, request: request::Request<OpenSessionRequest>| async move {
+            service.open_session(tonic::Request::new(request.message)).await
+        },
+    );
+    let peers = Peers::new(net.clone(), identity(1), Arc::new(Freshness::new(Arc::new(RealClock))), disk_space());
+    let forwarder = Some(Arc::new(Forwarder { leadership: leadership.clone(), peers }));
+    let middleware = Arc::new(Middleware { forwarder, ..Middleware::plain(LoadLimits::new(10), handlers) });
+    let routes = Arc::clone(&middleware).routes(Principal::Service("billing".into()));
+    let _served = serve(Server::builder().add_routes(routes), listener);
     let channel = channel(&net, &address, &ChannelOptions::default()).unwrap();
-    Follower { leadership, service, channel, _served }
+    Follower { leadership, service, middleware, channel, _served }
 }
 
 impl Follower {
@@ -188,7 +184,6 @@ async fn a_write_is_served_by_the_leader_for_the_caller_that_the_follower_verifi
     // Headers with conditions must be forwarded. A write without its fence would be executed unconditionally.
     let fence = fence_header(&Fence { lock: "l".into(), token: 7 });
     request.metadata_mut().insert_bin(FENCE, fence);
-    request.metadata_mut().insert(TRANSACTION, "tx".parse().unwrap());
     let response = follower.client().open_session(request).await.unwrap();
     assert_eq!(*response.get_ref(), OpenSessionResponse { session: 2, ttl_ms: 5 });
 
@@ -196,9 +191,9 @@ async fn a_write_is_served_by_the_leader_for_the_caller_that_the_follower_verifi
     let [(forwarded, headers)] = &received[..] else { panic!("{received:?}") };
     assert_eq!(*forwarded, Some(Forwarded { principal: Principal::Service("billing".into()) }));
     assert_eq!(headers.get("x-meshstore-from").unwrap(), "1");
-    assert_eq!(headers.get("grpc-timeout").unwrap(), "77000m");
+    let remaining = time_allowed(&headers.clone().into_headers()).unwrap();
+    assert!((Duration::from_secs(60)..=Duration::from_secs(77)).contains(&remaining), "{remaining:?}");
     assert_eq!(headers.get("trace").unwrap(), "abc");
-    assert_eq!(headers.get(TRANSACTION).unwrap(), "tx");
     assert!(headers.contains_key(FENCE), "a fence goes where its write goes");
     for stripped in ["authorization", "x-meshstore-anything", "x-meshstore-forwarded"] {
         assert!(headers.get(stripped).is_none(), "{stripped}");
@@ -231,9 +226,8 @@ async fn a_leader_that_cannot_be_reached_has_certainly_applied_nothing() {
     let (listener, address) = bind().await;
     drop(listener);
     let follower = follower(LeaderView::Other { id: 2, member: member(address, 2) }).await;
-    let error = follower.open().await.unwrap_err();
-    assert_eq!(error.code(), Code::Unavailable);
-    assert!(error.message().contains("refused") && error.message().contains("may have applied: false"), "{error}");
+    let error = Error::from(follower.open().await.unwrap_err());
+    assert_eq!((error.cause(), error.may_have_applied()), (Cause::Unreachable, false), "{error}");
     let nowhere = member("no address".into(), 2);
     *follower.leadership.0.lock().unwrap() = LeaderView::Other { id: 2, member: nowhere };
     assert_eq!(follower.open().await.unwrap_err().code(), Code::Unavailable);
@@ -253,7 +247,7 @@ async fn a_leader_that_dies_during_a_call_may_have_applied_it() {
     machine.shutdown_background();
     let error = call.await.unwrap().unwrap_err();
     assert_eq!(error.code(), Code::Unknown, "{error}");
-    assert!(error.message().contains("may have applied: true"), "{error}");
+    assert!(Error::from(error).may_have_applied());
 }
 
 #[tokio::test]
@@ -266,17 +260,10 @@ async fn the_callers_deadline_holds_on_the_way_to_the_leader() {
         .header("content-type", "application/grpc")
         .body(Body::new(Full::new(Bytes::from_static(&[0; 5]))))
         .unwrap();
-    let service = ForwardLayer::new(Forward {
-        leadership: follower.leadership.clone(),
-        peers: Peers::new(Arc::new(RealNet), identity(1), Arc::new(Freshness::new(Arc::new(RealClock))), disk_space()),
-        status,
-        principal: |_| Principal::Anonymous,
-    })
-    .layer(tower::service_fn(|_: Request<Body>| async { Ok::<_, BoxError>(Response::new(Body::empty())) }));
-    let response = service.oneshot(request).await.unwrap();
+    let response = follower.middleware.respond(request).await;
     let status = Status::from_header_map(response.headers()).unwrap();
-    assert_eq!(status.code(), Code::DeadlineExceeded, "{status}");
-    assert!(status.message().contains("deadline of 50 ms"), "{status}");
+    let error = Error::from(status);
+    assert!(matches!(error, Error::DeadlineExceeded { deadline_ms: ..=50, .. }), "{error}");
 }
 
 async fn post(follower: &Follower, headers: &[(&str, &str)], body: Bytes) -> Status {
@@ -299,7 +286,6 @@ async fn an_oversized_or_malformed_request_never_reaches_the_leader() {
     let follower = follower(view).await;
     let status = post(&follower, &[], vec![0; limits::CLIENT_DECODE_BYTES + FRAME_BYTES + 1].into()).await;
     assert_eq!(status.code(), Code::OutOfRange, "{status}");
-    assert!(status.message().contains(&format!("more than {} bytes", limits::CLIENT_DECODE_BYTES)), "{status}");
     assert!(service.received.lock().unwrap().is_empty());
 }
 

@@ -21,7 +21,7 @@ use std::{
     time::Duration,
 };
 
-use meshstore_api::{Error, Result, limits, model::Principal};
+use meshstore_api::{Error, Result, error::Cause, limits, model::Principal};
 use tokio::{
     sync::Notify,
     time::{Instant, timeout, timeout_at},
@@ -236,7 +236,7 @@ impl Budget {
             ),
             Owner::Unauthenticated(_) => format!("the calls of {owner} may hold {} KiB", limits::STRANGER_BYTES >> 10),
         };
-        Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS }
+        Error::ResourceExhausted { cause: Cause::Overloaded, reason, retry_after_ms: RETRY_AFTER_MS }
     }
 
     fn too_large(&self, owner: &Owner, bytes: usize) -> Error {
@@ -257,7 +257,7 @@ impl Budget {
 
 fn too_many_calls(owner: &Owner, account: &Account) -> Error {
     let reason = format!("{owner} has {} calls in progress on this node, which is the limit", account.calls);
-    Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS }
+    Error::ResourceExhausted { cause: Cause::Overloaded, reason, retry_after_ms: RETRY_AFTER_MS }
 }
 
 impl Ledger {

@@ -8,9 +8,9 @@ mod operations;
 use std::sync::Arc;
 
 use meshstore_api::{
+    Error,
     model::{
         consensus_log::{Indexes, LogEntry},
-        features,
         mesh::PageRequest,
     },
     proto::{consensus_log::raft_part, v1},
@@ -24,11 +24,8 @@ use tonic::Response;
 
 use super::handlers::{self, RpcResult};
 use crate::{
-    execution::blocking,
-    middleware::{
-        call::{Call, check_fence},
-        request::Request,
-    },
+    execution::{self, Done, blocking},
+    middleware::{call::Call, request::Request},
 };
 
 /// The `ConsensusLog` service.
@@ -48,13 +45,15 @@ impl handlers::ConsensusLog for ConsensusLog {
         request: Request<v1::AppendToRaftRequest>,
     ) -> RpcResult<v1::AppendToRaftResponse> {
         let (call, v1::AppendToRaftRequest { attempt, entry_json }) = Call::open(request).await?;
-        let deadline = call.deadline;
-        let fence = call.own_fence();
-        let (request, meaning) = call.request(attempt, application(entry_json)?)?;
-        let session = request.attempt.map(|attempt| attempt.session);
-        let (outcome, location) = self.node.propose_placed(request, deadline).await?;
-        check_fence(&self.node, fence, &outcome, deadline).await?;
-        let revision = meaning.translate(outcome, session)?.revision;
+        let caller = call.caller(attempt)?;
+        let retry = caller.attempt.filter(|_| caller.is_retry());
+        let Done { revision, position, .. } =
+            execution::write(self.node.as_ref(), caller, application(entry_json)?).await?;
+        let location = match retry {
+            // Only the log knows which attempt was executed.
+            Some(attempt) => self.node.find_call(attempt.into()).await?,
+            None => position.ok_or_else(|| Error::Unexpected("the entry has no position in the log".into()))?,
+        };
         let term = location.position.term;
         let index = location.position.index;
         let leader_id = self.node.id();
@@ -97,12 +96,9 @@ impl handlers::ConsensusLog for ConsensusLog {
     ) -> RpcResult<v1::WriteResponse> {
         let (call, request) = Call::open(request).await?;
         let v1::DeleteEntriesRequest { attempt, group, first_index: first, last_index: last } = request;
-        let mut write = delete(&group, first..=last)?;
+        let mut write = delete(&group, first..=last.unwrap_or(u64::MAX))?;
         if !call.is_in_transaction() && blocking(|| large_deletion::is_needed(&self.node.local_view()?, &write))? {
-            self.node.reach_if_known(features::HISTORY, call.deadline).await;
-            if self.node.has_reached(features::HISTORY) {
-                write.transaction.then.insert(0, large_deletion::RAISE_LIMITS);
-            }
+            write.transaction.then.insert(0, large_deletion::RAISE_LIMITS);
         }
         call.write(&self.node, attempt, write).await
     }

@@ -12,7 +12,7 @@ use meshstore_api::{
         query::SortField,
         update_mask::UpdateMask,
     },
-    proto::{ReadResponse, convert::read_header, latest, query::fields, v1},
+    proto::{ReadResponse, convert::read_header, query::fields, v1},
 };
 use meshstore_core::View;
 use meshstore_domain::documents::{
@@ -30,7 +30,7 @@ use super::{
 };
 use crate::{
     execution::{
-        Core, Decision, change,
+        Core, Decision, DependsOn, change,
         intercept::{Intercepted, Interceptor},
         searches::{Purpose, Search, Searches},
         transactions::{Target, TransactionHost},
@@ -87,7 +87,7 @@ pub(super) use with_document_calls;
 impl<'a, H: TransactionHost> Handler<'a, H> {
     pub(super) async fn request_collection(
         self,
-        mut request: latest::RequestCollectionRequest,
+        mut request: v1::RequestCollectionRequest,
     ) -> Result<v1::RequestCollectionResponse> {
         let caller = self.call.caller(request.attempt.take())?;
         let exactly = request.exactly;
@@ -118,7 +118,7 @@ impl<'a, H: TransactionHost> Handler<'a, H> {
         let decide = |view: &View| {
             Ok(Decision { write: Some(collection::drop(view, &self.actor, &request.collection)?), found: () })
         };
-        let revision = change(self.store, self.call.caller(request.attempt)?, decide).await?.revision;
+        let revision = change(self.store, self.call.caller(request.attempt)?, DependsOn::View, decide).await?.revision;
         Ok(v1::WriteResponse { revision, leader_id: self.store.id() })
     }
 
@@ -257,7 +257,7 @@ impl<'a, H: TransactionHost> Handler<'a, H> {
         })
     }
 
-    pub(super) async fn update(mut self, mut request: latest::UpdateRequest) -> Result<v1::UpdateResponse> {
+    pub(super) async fn update(mut self, mut request: v1::UpdateRequest) -> Result<v1::UpdateResponse> {
         self.record(&request.filter_json, vec![]);
         let attempt = request.attempt.take();
         let collection = request.collection.clone();
@@ -293,7 +293,7 @@ impl<'a, H: TransactionHost> Handler<'a, H> {
         let (revision, modified, document) =
             operations::find_and_update(&store, caller, &actor, &collection, &update, &include, &exclude).await?;
         // The change is made, so the call must not fail if the collection has been dropped since.
-        let typed_fields = self.store.at_hand().and_then(|view| read::typed_fields(&view, &actor, &collection, &[]));
+        let typed_fields = self.store.local_view().and_then(|view| read::typed_fields(&view, &actor, &collection, &[]));
         Ok(v1::FindAndUpdateResponse {
             revision,
             leader_id: self.store.id(),

@@ -1,7 +1,7 @@
 //! The calls for collections and documents on an embedded store. They are neither audited nor counted.
 
 use bytes::Bytes;
-use meshstore_api::{Error, Result, model::Principal, proto::latest};
+use meshstore_api::{Error, Result, model::Principal, proto::v1};
 use meshstore_domain::documents::access::Actor;
 use meshstore_platform::executor::Threads;
 use prost::Message;
@@ -47,7 +47,7 @@ impl<H: TransactionHost> InProcess<'_, H> {
             ($($name:ident($request:ident) -> $response:ident, $method:literal, $operation:expr;)*) => {
                 match path {
                     $(concat!("/meshstore.v1.Broker/", $method) => {
-                        let request = latest::$request::decode(request).map_err(|error| Error::invalid("request", "", error.to_string()))?;
+                        let request = v1::$request::decode(request).map_err(|error| Error::invalid("request", "", error.to_string()))?;
                         let responding = Box::pin(handler(&request.service)?.$name(request));
                         Ok(responding.await?.encode_to_vec())
                     })*

@@ -15,10 +15,9 @@ use meshstore_api::{
     Result,
     model::{
         document::{Grant, Permission},
-        features,
         mesh::PageRequest,
     },
-    proto::{documents::permission, latest, v1},
+    proto::{ReadResponse, documents::permission, v1},
 };
 use meshstore_core::View;
 use meshstore_domain::documents::{access, access::requests, collection, manifest::Manifest, read};
@@ -71,7 +70,7 @@ impl Broker {
 
 macro_rules! pass_to_handler {
     ($($name:ident($request:ident) -> $response:ident, $method:literal, $operation:expr;)*) => {$(
-        async fn $name(self: Arc<Self>, request: Request<latest::$request>) -> RpcResult<latest::$response> {
+        async fn $name(self: Arc<Self>, request: Request<v1::$request>) -> RpcResult<v1::$response> {
             let (handler, request) = self.handler(request, $operation).await?;
             Ok(Response::new(handler.$name(request).await?))
         }
@@ -87,7 +86,6 @@ impl handlers::Broker for Broker {
     ) -> RpcResult<v1::WriteResponse> {
         let (call, actor, request) = open(request).await?;
         // An older node would tell watchers that both collections were dropped.
-        self.node.require(features::DATA_LAYER, call.deadline).await?;
         let swap = |view: &View| collection::swap_names(view, &actor, &request.collection, &request.other);
         call.change(&self.node, request.attempt, swap).await
     }
@@ -99,7 +97,8 @@ impl handlers::Broker for Broker {
         let (call, actor, request) = open(request).await?;
         let v1::ValidateCollectionRequest { read: options, collection, behind, .. } = request;
         let validate = move |view: &View| read::misfits(view, &actor, &collection, &behind);
-        Ok(Response::new(call.scan(&self.node, &self.searches, options, validate).await?.into()))
+        let (header, misfits) = call.scan(&self.node, &self.searches, options, validate).await?;
+        Ok(Response::new(ReadResponse::with_header(header, misfits)))
     }
 
     async fn grant_access(self: Arc<Self>, request: Request<v1::GrantAccessRequest>) -> RpcResult<v1::WriteResponse> {

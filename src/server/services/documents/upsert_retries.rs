@@ -53,7 +53,12 @@ mod tests {
             let write = Write::guarded(guards.to_vec(), vec![]);
             retries.check("shop.orders", Ok((Some(write), Modified::default()))).unwrap();
         }
-        let timeout = Error::DeadlineExceeded { deadline_ms: 1, waiting_for: "it".into(), may_have_applied: false };
+        let timeout = Error::DeadlineExceeded {
+            cause: meshstore_api::error::Cause::Other,
+            deadline_ms: 1,
+            waiting_for: "it".into(),
+            may_have_applied: false,
+        };
         retries.check("shop.orders", Err(timeout)).map(drop).unwrap_err()
     }
 

@@ -28,7 +28,7 @@ impl Etcd {
         }
         let writes = request.message.writes();
         let subject = |request: &Q| Subject::etcd_key(request.key());
-        let entry = Box::pin(self.auditor.begin(&mut request, Q::OPERATION, writes, subject)).await?;
+        let entry = self.auditor.begin(&mut request, Q::OPERATION, writes, subject);
         let response = handler(Arc::clone(&self), request).await;
         self.auditor.end(entry, response, Q::summary).await
     }

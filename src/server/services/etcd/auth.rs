@@ -7,7 +7,6 @@ use meshstore_api::{
     model::{
         Principal,
         document::Permission,
-        features,
         policy::{KeyRange, Resource, Rule, Surface},
         transaction::Operation,
     },
@@ -29,7 +28,7 @@ use tonic::{Response, Status};
 
 use super::Etcd;
 use crate::{
-    execution::{self, Decision},
+    execution::{self, Decision, DependsOn},
     middleware::{
         audit::{Subject, Summary},
         call::Call,
@@ -215,8 +214,7 @@ impl Etcd {
         subject: Value,
         decide: impl Fn(&View, &str) -> Result<Vec<Operation>> + Sync,
     ) -> RpcResult<Done> {
-        let entry =
-            self.auditor.begin(&mut request, operation, true, |()| Subject::new("", "", &subject.to_string())).await?;
+        let entry = self.auditor.begin(&mut request, operation, true, |()| Subject::new("", "", &subject.to_string()));
         let revision = self.propose_policy(request, &decide).await.map_err(Status::from);
         let result = revision.map(|revision| Response::new(Done { header: self.header(revision) }));
         self.auditor.end(entry, result, |_| Summary::default()).await
@@ -228,13 +226,12 @@ impl Etcd {
         decide: &(dyn Fn(&View, &str) -> Result<Vec<Operation>> + Sync),
     ) -> Result<u64> {
         let (call, _) = Call::open(request.map(|()| admin_rule())).await?;
-        self.node.require(features::HISTORY, call.deadline).await?;
         let principal = call.principal.clone();
         let decide = |view: &View| {
             let operations = Some(decide(view, &principal)?).filter(|operations| !operations.is_empty());
             let write = operations.map(|operations| Write::guarded(vec![policy::unchanged(view)], operations));
             Ok(Decision { write, found: () })
         };
-        Ok(execution::change(self.node.as_ref(), call.caller(None)?, decide).await?.revision)
+        Ok(execution::change(self.node.as_ref(), call.caller(None)?, DependsOn::View, decide).await?.revision)
     }
 }

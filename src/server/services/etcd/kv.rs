@@ -6,7 +6,6 @@ use meshstore_api::{
     Error,
     model::{
         document::Permission,
-        features,
         policy::{Resource, Rule, Surface},
     },
 };
@@ -83,12 +82,11 @@ impl Etcd {
         if request.revision.cast_unsigned().saturating_sub(self.node.revision()) >= EPOCH_GAP / 2 {
             call.require(Rule { permission: Permission::Admin, resource: Resource::all(Surface::Cluster) }).await?;
         }
-        self.node.require(features::HISTORY, call.deadline).await?;
         // The guards of other transactions would not notice a write with an old revision.
         let _exclusive = self.write_exclusively(call.deadline).await?;
         let principal = call.principal.clone();
         let decide = |view: &View| Ok(Decision { write: import::decide(view, &principal, &request)?, found: () });
-        let done = change(self.node.as_ref(), call.caller(None)?, decide).await?;
+        let done = change(self.node.as_ref(), call.caller(None)?, DependsOn::View, decide).await?;
         Ok(Response::new(wire::Done { header: self.header(done.revision) }))
     }
 

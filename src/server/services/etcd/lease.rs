@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use meshstore_api::{
     Error, Result, limits,
-    model::{features, mesh::PageRequest, policy::Surface},
+    model::{mesh::PageRequest, policy::Surface},
 };
 use meshstore_core::View;
 use meshstore_domain::{kv::raw, lease};
@@ -17,7 +17,7 @@ use tonic::Response;
 
 use super::Etcd;
 use crate::{
-    execution::{self, Decision, blocking},
+    execution::{self, Decision, DependsOn, blocking},
     middleware::{call::Call, request::Request},
     services::{handlers::RpcResult, lease::operations},
 };
@@ -39,7 +39,6 @@ impl Etcd {
         if ttl.cast_unsigned() > limits::ETCD_LEASE_TTL_MAX_S {
             return Err(Error::from(TTL_TOO_LARGE).into());
         }
-        self.node.require(features::LEASES, call.deadline).await?;
         let is_explicit_id = id != 0;
         let id = if is_explicit_id { id.cast_unsigned() } else { lease::generate_id(self.node.id_parts().1) };
         let principal = call.principal.clone();
@@ -55,7 +54,7 @@ impl Etcd {
             0 => Err(LEASE_NOT_FOUND.into()),
             id => Ok(Decision { write: Some(lease::revoke(view, id.cast_unsigned())?), found: () }),
         };
-        let done = execution::change(self.node.as_ref(), call.caller(None)?, decide).await?;
+        let done = execution::change(self.node.as_ref(), call.caller(None)?, DependsOn::View, decide).await?;
         Ok(Response::new(wire::Done { header: self.header(done.revision) }))
     }
 

@@ -41,8 +41,7 @@ impl Etcd {
         if !self.state.is_audited {
             return self.open_range_stream(request).await;
         }
-        let entry =
-            self.auditor.begin(&mut request, "etcd-range", false, |range| Subject::etcd_key(&range.key)).await?;
+        let entry = self.auditor.begin(&mut request, "etcd-range", false, |range| Subject::etcd_key(&range.key));
         let result = self.open_range_stream(request).await;
         self.auditor.end(entry, result, |_| Summary::default()).await
     }

@@ -4,21 +4,17 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use meshstore_api::{
     Error, Result, limits,
-    model::{ReadMode, ScopeId, features},
+    model::{ReadMode, ScopeId},
 };
-use meshstore_core::{Commit, View, constants::DELETES};
-use meshstore_domain::{Write, kv::raw, large_deletion, lease};
+use meshstore_core::{Commit, View};
+use meshstore_domain::{Write, large_deletion, lease};
 use meshstore_etcd::{
-    NAMESPACE, chunks,
+    chunks,
     history::History,
     keys::Keys,
-    range::{
-        ResponseBudget, {self},
-    },
+    range::{self, ResponseBudget},
     txn,
-    wire::{
-        TxnRequest, TxnResponse, request_op, response_op, {self},
-    },
+    wire::{self, TxnRequest, TxnResponse, request_op, response_op},
 };
 use meshstore_node::Node;
 use prost::Message as _;
@@ -26,7 +22,7 @@ use tokio::{sync::RwLockWriteGuard, time::Instant};
 
 use super::{Etcd, has_caught_up};
 use crate::{
-    execution::{Caller, Decision, DependsOn, Done, blocking, change_depending},
+    execution::{Caller, Decision, DependsOn, Done, blocking, change},
     middleware::{call::Call, load_limits::Part},
 };
 
@@ -41,9 +37,6 @@ const WHOLE_RANGE_BYTES: usize = 16 << 20;
 
 /// Bytes of memory for each encoded byte of a response that is being built: for short keys, struct overhead dominates.
 const MEMORY_FACTOR: usize = 3;
-/// Roughly the memory that a member with an older binary needs for a small key while it applies its deletion. Apply cannot refuse
-/// for lack of memory, so the call must.
-const DELETED_KEY_BYTES: usize = 2 << 10;
 
 impl Etcd {
     pub(super) async fn read_range(
@@ -147,11 +140,9 @@ impl Etcd {
                 let decided = run_by_size(is_small && bytes == limits::MANY_BYTES, evaluate);
                 if !budget.was_too_small() || bytes >= max {
                     let (write, found) = decided?;
-                    let deleted = deleted_keys(&found);
-                    let is_bounded = deleted <= DELETES || self.node.members_support(features::BOUNDED_APPLY);
                     let deletion_bytes = match &write {
-                        Some(write) if is_bounded => self.unspillable_bytes(view, write, memory.max_bytes())?,
-                        _ => DELETED_KEY_BYTES * deleted,
+                        Some(write) => self.unspillable_bytes(view, write, memory.max_bytes())?,
+                        None => 0,
                     };
                     memory.reserve(Part::Response, MEMORY_FACTOR * found.encoded_len() + deletion_bytes)?;
                     return Ok(Decision { write, found });
@@ -206,33 +197,18 @@ impl Etcd {
     ) -> Result<Done<T>> {
         let node = self.node.as_ref();
         let deadline = caller.deadline;
-        if !node.has_reached(features::HISTORY) {
-            Box::pin(self.raise_feature_level(deadline)).await?;
-        }
         let decisions = AtomicUsize::new(0);
         let decide_limited = |view: &View| match decisions.fetch_add(1, Relaxed) {
             ..SHARED_DECISIONS => decide(view),
             _ => Err(conflict()),
         };
         let shared = tokio::time::timeout_at(deadline, self.state.write_lock.read()).await.map_err(|_| conflict())?;
-        match change_depending(node, caller.clone(), depends_on, decide_limited).await {
+        match change(node, caller.clone(), depends_on, decide_limited).await {
             Err(Error::Conflict(_)) => drop(shared),
             done => return done,
         }
         let _exclusive = self.write_exclusively(deadline).await?;
-        Box::pin(change_depending(node, caller, depends_on, &decide)).await
-    }
-
-    /// A cluster that has served etcd's API under an older binary can still be downgraded to that binary. So it gets a
-    /// history only when the operator finishes the upgrade.
-    async fn raise_feature_level(&self, deadline: Instant) -> Result<()> {
-        let node = &self.node;
-        let is_first_use = !node.has_reached(features::ETCD) || raw::scope(&node.local_view()?, NAMESPACE)?.is_none();
-        node.require(features::ETCD, deadline).await?;
-        if is_first_use {
-            node.reach_if_known(features::HISTORY, deadline).await;
-        }
-        Ok(())
+        Box::pin(change(node, caller, depends_on, &decide)).await
     }
 
     /// Takes the write lock exclusively: waits for the writes in flight, and blocks new ones.
@@ -244,15 +220,6 @@ impl Etcd {
 /// The size of the largest response that is built whole.
 fn max_response_bytes(call: &Call) -> usize {
     limits::ETCD_RANGE_BYTES.min(call.memory.max_bytes() / (MEMORY_FACTOR + 1))
-}
-
-fn deleted_keys(txn: &TxnResponse) -> usize {
-    let count_in = |part: &wire::ResponseOp| match &part.response {
-        Some(response_op::Response::ResponseDeleteRange(range)) => range.deleted.try_into().unwrap_or_default(),
-        Some(response_op::Response::ResponseTxn(nested)) => deleted_keys(nested),
-        _ => 0,
-    };
-    txn.responses.iter().map(count_in).sum()
 }
 
 fn conflict() -> Error {

@@ -9,13 +9,12 @@ use meshstore_api::{
     model::{
         ReadStamp,
         document::Permission,
-        features,
         insight::CollectionSize,
         kind,
         mesh::{Page, PageRequest},
         update_mask::UpdateMask,
     },
-    proto::{convert::read_header, latest, v1},
+    proto::{ReadResponse, convert::read_header, v1},
 };
 use meshstore_core::View;
 use meshstore_domain::documents::{
@@ -156,12 +155,13 @@ impl handlers::Insight for Insight {
     async fn list_sizes(self: Arc<Self>, request: Request<v1::ListSizesRequest>) -> RpcResult<v1::ListSizesResponse> {
         let (call, actor, request) = open(request).await?;
         let page_request = PageRequest::from(request.page);
-        Ok(Response::new(self.sizes(&call, &actor, request.read, &request.owner, &page_request).await?.into()))
+        let (header, page) = self.sizes(&call, &actor, request.read, &request.owner, &page_request).await?;
+        Ok(Response::new(ReadResponse::with_header(header, page)))
     }
 
     async fn set_document_retention(
         self: Arc<Self>,
-        request: Request<latest::SetDocumentRetentionRequest>,
+        request: Request<v1::SetDocumentRetentionRequest>,
     ) -> RpcResult<v1::WriteResponse> {
         let (call, actor, request) = open(request).await?;
         let mask = UpdateMask(request.update_mask.clone());
@@ -170,7 +170,6 @@ impl handlers::Insight for Insight {
         if settings.archive {
             self.archives()?;
         }
-        self.node.require(features::DATA_LAYER, call.deadline).await?;
         let decide = |view: &View| retention::edit(view, &actor, &request.collection, &settings, &mask);
         call.change(&self.node, request.attempt, decide).await
     }

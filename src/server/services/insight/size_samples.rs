@@ -1,11 +1,8 @@
 //! Daily samples of the sizes of collections, which the leader takes.
-//!
-//! This begins only once something else has raised the cluster to the feature level that samples need. An upgraded cluster that
-//! uses no new features can return to the older binary, and background work must not rule that out.
 
 use std::time::Duration;
 
-use meshstore_api::{Result, model::features};
+use meshstore_api::Result;
 use meshstore_domain::documents::collection::growth;
 use meshstore_node::{Node, Request};
 use tokio::time::{Instant, sleep};
@@ -22,7 +19,6 @@ pub async fn run(node: Node) {
     loop {
         sleep(CHECK_INTERVAL).await;
         if node.leads().is_some()
-            && node.has_reached(features::DATA_LAYER)
             && let Err(error) = sample_if_due(&node).await
         {
             tracing::debug!(%error, "the sizes of collections could not be recorded; trying again");

@@ -5,7 +5,6 @@
 //! `etcd`.
 
 mod audited;
-pub(crate) mod compat;
 mod handler;
 pub mod operations;
 #[cfg(test)]

@@ -4,7 +4,7 @@
 use meshstore_api::{
     Error, Result, limits,
     model::{
-        OperationResult, Outcome, ReadMode, ReadStamp, ScopeId, features,
+        OperationResult, Outcome, ReadMode, ReadStamp, ScopeId,
         kv::{
             DeleteResult, Deletion, Expiring, Namespace, NamespaceChange, NamespaceSettings, Saved, Set, SetResult,
             StorageStatus, Version,
@@ -25,8 +25,8 @@ use meshstore_domain::{
 use tokio::time::Instant;
 
 use crate::execution::{
-    Caller, Core, Decision, DependsOn, change, change_depending, result_lost,
-    results::{Executed, Keep, change_with_result},
+    Caller, Core, Decision, DependsOn, change, result_lost,
+    results::{Keep, change_with_result},
 };
 
 /// The decision to propose a write whose response needs only the revision.
@@ -61,9 +61,6 @@ pub(super) async fn set_expiring<C: Core>(
     sets: Vec<Expiring<Set>>,
     per_key: bool,
 ) -> Result<(u64, Vec<SetResult>)> {
-    // An older leader would ignore the time to live.
-    let level = if sets.iter().any(|set| set.ttl.is_some()) { features::APPLICATIONS } else { features::STORAGE };
-    core.require(level, caller.deadline).await?;
     let principal = caller.principal.clone();
     let decide = |view: &View| {
         let mut found = write::set_expiring(view, &principal, namespace, sets.clone(), per_key)?;
@@ -71,7 +68,7 @@ pub(super) async fn set_expiring<C: Core>(
     };
     // A value that is refused individually (`per_key`) has no guard.
     let depends_on = if per_key { DependsOn::View } else { DependsOn::Guards };
-    let Executed { done, .. } = change_with_result(core, caller, depends_on, keep_for(sets.len()), decide).await?;
+    let done = change_with_result(core, caller, depends_on, keep_for(sets.len()), decide).await?;
     let keys = sets.into_iter().map(|set| set.write.key).collect();
     let found = Sets::executed_before(keys, per_key).with_refusals(done.found);
     Ok((done.revision, found.results(done.outcome.as_ref())))
@@ -79,10 +76,9 @@ pub(super) async fn set_expiring<C: Core>(
 
 /// Adds to a number. Returns the revision, and the sum as JSON. Errors: those of [`counter::increment`] and of a write.
 pub(super) async fn increment<C: Core>(core: &C, caller: Caller, request: &Increment<'_>) -> Result<(u64, String)> {
-    core.require(features::APPLICATIONS, caller.deadline).await?;
     let principal = caller.principal.clone();
     let decide = |view: &View| counter::increment(view, &principal, request).map(write_only);
-    let done = change_depending(core, caller, DependsOn::Guards, decide).await?;
+    let done = change(core, caller, DependsOn::Guards, decide).await?;
     let lost = || result_lost(done.revision, &Error::Unexpected(SetResult::LOST.into()));
     Ok((done.revision, done.outcome.as_ref().and_then(counter::sum).ok_or_else(lost)?))
 }
@@ -101,8 +97,7 @@ pub async fn delete<C: Core>(
         let mut found = write::delete(view, namespace, deletions.clone(), per_key)?;
         Ok(Decision { write: found.write.take(), found: found.refusals() })
     };
-    let Executed { done, .. } =
-        change_with_result(core, caller, DependsOn::View, keep_for(deletions.len()), decide).await?;
+    let done = change_with_result(core, caller, DependsOn::View, keep_for(deletions.len()), decide).await?;
     let found = Deletes::executed_before(deletions).with_refusals(done.found);
     Ok((done.revision, found.results(done.outcome.as_ref())))
 }
@@ -119,7 +114,7 @@ pub async fn set_attributes<C: Core>(
 ) -> Result<u64> {
     let decide =
         |view: &View| write::update_attributes(view, namespace, key, attributes, merge, if_revision).map(write_only);
-    Ok(change(core, caller, decide).await?.revision)
+    Ok(change(core, caller, DependsOn::View, decide).await?.revision)
 }
 
 /// Restores a value to what it was at an earlier revision. Returns the new revision and the value's version. Errors: those of
@@ -136,7 +131,7 @@ pub async fn restore<C: Core>(
     let decide = |view: &View| {
         write::restore_version(view, &principal, namespace, key, as_of_revision, condition).map(write_only)
     };
-    let done = change(core, caller, decide).await?;
+    let done = change(core, caller, DependsOn::View, decide).await?;
     let version = match done.outcome {
         Some(Outcome::Applied { results, .. }) => match results.first() {
             Some(OperationResult::Put { version, .. }) => *version,
@@ -155,30 +150,27 @@ pub async fn create_namespace<C: Core>(
     metadata: &str,
     settings: NamespaceSettings,
 ) -> Result<u64> {
-    core.require(features::STORAGE, caller.deadline).await?;
     let decide = |view: &View| namespace::create(view, name, metadata, settings).map(write_only);
-    Ok(change(core, caller, decide).await?.revision)
+    Ok(change(core, caller, DependsOn::View, decide).await?.revision)
 }
 
 /// Changes the settings of a namespace. Returns the revision. Errors: those of [`namespace::modify`] and of a write.
 pub async fn modify_namespace<C: Core>(core: &C, caller: Caller, name: &str, fields: NamespaceChange) -> Result<u64> {
-    core.require(features::STORAGE, caller.deadline).await?;
     let decide = |view: &View| namespace::modify(view, name, fields.clone()).map(write_only);
-    Ok(change(core, caller, decide).await?.revision)
+    Ok(change(core, caller, DependsOn::View, decide).await?.revision)
 }
 
 /// Deletes a namespace. Returns the revision. Errors: those of [`namespace::delete`] and of a write.
 pub async fn delete_namespace<C: Core>(core: &C, caller: Caller, name: &str, recursive: bool) -> Result<u64> {
     let decide = |view: &View| namespace::delete(view, name, recursive).map(write_only);
-    Ok(change(core, caller, decide).await?.revision)
+    Ok(change(core, caller, DependsOn::View, decide).await?.revision)
 }
 
 /// Swaps the names of two namespaces. Returns the revision. Errors: those of [`swap::swap`] and of a write.
 pub async fn swap_namespaces<C: Core>(core: &C, caller: Caller, name: &str, other: &str) -> Result<u64> {
     // Older binaries would tell watchers that both namespaces are empty.
-    core.require(features::BACKUPS, caller.deadline).await?;
     let decide = |view: &View| swap::swap(view, name, other).map(write_only);
-    Ok(change(core, caller, decide).await?.revision)
+    Ok(change(core, caller, DependsOn::View, decide).await?.revision)
 }
 
 /// Creates an index. Returns the revision. Errors: those of [`index::create`] and of a write.
@@ -189,22 +181,21 @@ pub async fn create_index<C: Core>(
     name: &str,
     fields: Vec<SortField>,
 ) -> Result<u64> {
-    core.require(features::VALUE_INDEXES, caller.deadline).await?;
     let decide = |view: &View| index::create(view, namespace, name, fields.clone()).map(write_only);
-    Ok(change(core, caller, decide).await?.revision)
+    Ok(change(core, caller, DependsOn::View, decide).await?.revision)
 }
 
 /// Drops an index. Returns the revision. Errors: those of [`index::drop`] and of a write.
 pub async fn drop_index<C: Core>(core: &C, caller: Caller, namespace: &str, name: &str) -> Result<u64> {
     let decide = |view: &View| index::drop(view, namespace, name).map(write_only);
-    Ok(change(core, caller, decide).await?.revision)
+    Ok(change(core, caller, DependsOn::View, decide).await?.revision)
 }
 
 /// Deletes all values of a namespace, or of all namespaces. Returns the revision. Errors: those of [`namespace::clear`] and of a
 /// write.
 pub async fn clear<C: Core>(core: &C, caller: Caller, name: Option<&str>) -> Result<u64> {
     let decide = |view: &View| Ok(Decision { write: namespace::clear(view, name)?, found: () });
-    Ok(change(core, caller, decide).await?.revision)
+    Ok(change(core, caller, DependsOn::View, decide).await?.revision)
 }
 
 /// All versions of a value, or those before a revision, however large they are together. Errors: those of [`read::history`].
@@ -245,7 +236,7 @@ pub async fn count<C: Core>(core: &C, namespace: &str, freshness: Freshness) -> 
         let (revision, accounts) = core.accounts(&[scope]);
         // The namespace may have been dropped or swapped with another in between.
         if let Some(Some(Account { count, .. })) = accounts.first()
-            && read::values_of(&core.at_hand()?, namespace)? == Some(scope)
+            && read::values_of(&core.local_view()?, namespace)? == Some(scope)
         {
             return Ok((*count, ReadStamp { revision, ..stamp }));
         }

@@ -2,11 +2,11 @@
 
 use meshstore_api::{
     Result,
-    model::{OperationResult, Outcome, features, lease::Renewals},
+    model::{OperationResult, Outcome, lease::Renewals},
 };
 use meshstore_domain::lease;
 
-use crate::execution::{Caller, Core, Decision, DependsOn, change, change_depending};
+use crate::execution::{Caller, Core, Decision, DependsOn, change};
 
 /// Grants a lease. `id` is the id that the caller requests, if any; otherwise one is generated from `random`. Returns
 /// the revision and the id.
@@ -19,9 +19,8 @@ pub async fn grant<C: Core>(
     random: impl Fn() -> u128,
     ttl_ms: u64,
 ) -> Result<(u64, u64)> {
-    core.require(features::LEASES, caller.deadline).await?;
     let principal = caller.principal.clone();
-    let done = change(core, caller, |view| {
+    let done = change(core, caller, DependsOn::View, |view| {
         let new_id = id.unwrap_or_else(|| lease::generate_id(random()));
         Ok(Decision { write: Some(lease::create(view, &principal, new_id, id.is_some(), ttl_ms)?), found: new_id })
     })
@@ -40,7 +39,7 @@ pub async fn grant<C: Core>(
 /// Resets leases to their full time to live. Returns the revision, and which leases were renewed and which are missing. Errors:
 /// those of [`lease::keep_alive`] and of a write.
 pub async fn keep_alive<C: Core>(core: &C, caller: Caller, ids: &[u64]) -> Result<(u64, Renewals)> {
-    let done = change_depending(core, caller, DependsOn::Guards, |view| {
+    let done = change(core, caller, DependsOn::Guards, |view| {
         let (write, renewal) = lease::keep_alive(view, ids)?;
         Ok(Decision { write: Some(write), found: renewal })
     })

@@ -20,7 +20,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::execution::{Caller, Decision, change};
+use crate::execution::{Caller, Decision, DependsOn, change};
 
 /// How much time before its deadline a waiting call returns. If the response is late, the caller reports a timeout, and not that
 /// the lock is held.
@@ -45,7 +45,7 @@ pub(crate) fn wait_deadline_within(deadline: Instant, max_wait: Duration) -> Ins
 async fn wait_for_change(locks: &mut watch::Receiver<u64>, until: Instant) -> Result<bool> {
     match timeout_at(until, locks.changed()).await {
         Ok(Ok(())) => Ok(true),
-        Ok(Err(_)) => Err(Error::Unavailable { reason: "the node is stopping".into(), leader: None }),
+        Ok(Err(_)) => Err(Error::stopping()),
         Err(_) => Ok(false),
     }
 }
@@ -68,7 +68,7 @@ pub async fn acquire(node: &Node, caller: Caller, claim: &Claim) -> Result<(u64,
             let (write, found) = lock::acquire(view, &principal, claim)?;
             Ok(Decision { write, found })
         };
-        let done = change(node, caller.clone(), decide).await?;
+        let done = change(node, caller.clone(), DependsOn::View, decide).await?;
         match done.found {
             Some(ClaimStatus::Holds(token)) => return Ok((done.revision, Some(token))),
             Some(ClaimStatus::Takes) => return Ok((done.revision, Some(done.revision))),

@@ -20,7 +20,7 @@ use meshstore_api::{
     proto::{
         ReadResponse,
         convert::{list, required},
-        latest, v1,
+        v1,
     },
 };
 use meshstore_core::View;
@@ -126,15 +126,11 @@ impl handlers::Mailbox for Mailbox {
         Ok(Response::new(v1::SendResponse { revision, leader_id: self.node.id(), sent }))
     }
 
-    async fn receive(self: Arc<Self>, request: Request<v1::ReceiveRequest>) -> RpcResult<latest::ReceiveResponse> {
+    async fn receive(self: Arc<Self>, request: Request<v1::ReceiveRequest>) -> RpcResult<v1::ReceiveResponse> {
         let (call, request) = Call::open(request).await?;
         let request = Receive { max_messages: request.max_messages.max(1), ..request.into() };
         let Received { revision, mail, .. } = receive::receive(&self.node, call.caller(None)?, &request, None).await?;
-        Ok(Response::new(latest::ReceiveResponse {
-            revision,
-            leader_id: self.node.id(),
-            deliveries: list::convert(mail),
-        }))
+        Ok(Response::new(v1::ReceiveResponse { revision, leader_id: self.node.id(), deliveries: list::convert(mail) }))
     }
 
     async fn ack(self: Arc<Self>, request: Request<v1::AckRequest>) -> RpcResult<v1::AckResponse> {
@@ -168,7 +164,7 @@ impl handlers::Mailbox for Mailbox {
         Ok(Response::new(v1::CommitMailResponse { revision, leader_id: self.node.id(), succeeded, receipts }))
     }
 
-    async fn consume(self: Arc<Self>, request: Request<v1::ConsumeRequest>) -> RpcResult<latest::ConsumeResponse> {
+    async fn consume(self: Arc<Self>, request: Request<v1::ConsumeRequest>) -> RpcResult<v1::ConsumeResponse> {
         let (call, v1::ConsumeRequest { mailbox, acknowledge, max_messages, wait_ms, claim_ms, lease, request_id }) =
             Call::open(request).await?;
         let claims = Claims::new(mailbox.clone(), list::convert(acknowledge))?;
@@ -177,7 +173,7 @@ impl handlers::Mailbox for Mailbox {
         let Received { revision, mail, lost } =
             receive::receive(&self.node, call.caller(None)?, &request, to_acknowledge).await?;
         let deliveries = list::convert(mail);
-        Ok(Response::new(latest::ConsumeResponse { revision, leader_id: self.node.id(), deliveries, lost }))
+        Ok(Response::new(v1::ConsumeResponse { revision, leader_id: self.node.id(), deliveries, lost }))
     }
 
     async fn release(self: Arc<Self>, request: Request<v1::ReleaseClaimsRequest>) -> RpcResult<v1::WriteResponse> {
@@ -208,8 +204,7 @@ impl handlers::Mailbox for Mailbox {
         let Self { node, meshes, .. } = self.as_ref();
         let mut mail = Mail::new(&from, &to, content);
         mail.service = service;
-        let context =
-            SendContext { call_id: 0, wall_ms: node.wall_ms(), mesh: mesh.clone(), trace, has_mail_level: true };
+        let context = SendContext { call_id: 0, wall_ms: node.wall_ms(), mesh: mesh.clone(), trace };
         let request = mailbox::request::Request::new(&request_id, mail, timeout_ms, context)?;
         let mailbox = engine::mailbox_of(&node.local_view()?, &mesh, &from, &to)?;
         let destination = if mailbox.is_empty() { Destination::Service } else { Destination::Mailbox(mailbox) };
@@ -273,7 +268,7 @@ impl handlers::Mailbox for Mailbox {
     async fn list_dead_letters(
         self: Arc<Self>,
         request: Request<v1::ListDeadLettersRequest>,
-    ) -> RpcResult<latest::ListDeadLettersResponse> {
+    ) -> RpcResult<v1::ListDeadLettersResponse> {
         let (call, v1::ListDeadLettersRequest { read, mailbox, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = dead_letters::list(mailbox, &page)?;
@@ -286,11 +281,8 @@ impl handlers::Mailbox for Mailbox {
         Ok(Response::new(v1::RedriveResponse { revision, leader_id: self.node.id(), count }))
     }
 
-    async fn configure(
-        self: Arc<Self>,
-        request: Request<latest::ConfigureMailboxRequest>,
-    ) -> RpcResult<v1::WriteResponse> {
-        let (call, latest::ConfigureMailboxRequest { attempt, mailbox, settings, update_mask }) =
+    async fn configure(self: Arc<Self>, request: Request<v1::ConfigureMailboxRequest>) -> RpcResult<v1::WriteResponse> {
+        let (call, v1::ConfigureMailboxRequest { attempt, mailbox, settings, update_mask }) =
             Call::open(request).await?;
         let settings = required("settings", settings)?.try_into()?;
         let mask = UpdateMask(update_mask);
@@ -298,7 +290,7 @@ impl handlers::Mailbox for Mailbox {
         Ok(write_response(&self.node, revision))
     }
 
-    async fn show(self: Arc<Self>, request: Request<v1::ShowMailboxRequest>) -> RpcResult<latest::ShowMailboxResponse> {
+    async fn show(self: Arc<Self>, request: Request<v1::ShowMailboxRequest>) -> RpcResult<v1::ShowMailboxResponse> {
         let (call, v1::ShowMailboxRequest { read, mailbox }) = Call::open(request).await?;
         let node = Arc::clone(&self.node);
         let show = move |view: &View| {
@@ -309,10 +301,7 @@ impl handlers::Mailbox for Mailbox {
         Ok(Response::new(ReadResponse::with_header(header, details)))
     }
 
-    async fn list(
-        self: Arc<Self>,
-        request: Request<v1::ListMailboxesRequest>,
-    ) -> RpcResult<latest::ListMailboxesResponse> {
+    async fn list(self: Arc<Self>, request: Request<v1::ListMailboxesRequest>) -> RpcResult<v1::ListMailboxesResponse> {
         let (call, v1::ListMailboxesRequest { read, prefix, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = status::list(&prefix, &page)?;
@@ -326,12 +315,12 @@ impl handlers::Mailbox for Mailbox {
     async fn count(
         self: Arc<Self>,
         request: Request<v1::CountMailboxesRequest>,
-    ) -> RpcResult<latest::CountMailboxesResponse> {
+    ) -> RpcResult<v1::CountMailboxesResponse> {
         let (call, v1::CountMailboxesRequest { read }) = Call::open(request).await?;
         let node = Arc::clone(&self.node);
         let count = move |view: &View| status::totals_report(view, now(&node));
         let (header, totals) = call.scan(&self.node, &self.searches, read, count).await?;
-        Ok(Response::new(latest::CountMailboxesResponse { header: Some(header), totals: totals.map(Into::into) }))
+        Ok(Response::new(v1::CountMailboxesResponse { header: Some(header), totals: totals.map(Into::into) }))
     }
 
     async fn list_activity(

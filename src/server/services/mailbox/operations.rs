@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use meshstore_api::{
     Error, Result,
+    error::Cause,
     model::{
         OperationResult, Outcome,
         document::Permission,
-        features,
         mail::{MailReceipt, MailTransaction, Subscription},
         mailbox::{MailboxSettings, Nack},
         update_mask::UpdateMask,
@@ -26,49 +26,34 @@ use meshstore_domain::{
     },
     mesh::message,
 };
-use meshstore_node::{Node, Request};
+use meshstore_node::Node;
 use meshstore_platform::sabotage::Bug;
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep};
 
 use super::{routing::MeshCache, sabotage};
 use crate::execution::{
-    Caller, Decision, DependsOn, Done, blocking, change_depending,
-    results::{Executed, Keep, change_with_result},
+    Caller, Decision, DependsOn, Done, change,
+    results::{Keep, change_with_result},
     transactions::Target,
 };
 
-/// The time limit of a step of the backfill.
-const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a call looks whether the backfill is done.
+const BACKFILL_POLL: Duration = Duration::from_millis(20);
 
-/// Ensures that every message is in its queue: raises the feature level, and continues the backfill until the deadline.
+/// Waits until every message is in its queue. Only the first leader after an upgrade may still be working on that.
 ///
-/// Errors: `Unavailable` if it is not done by then; `Refused` if a member is too old; those of a write.
-pub(super) async fn require_queues(node: &Node, deadline: Instant) -> Result<()> {
-    if backfill::is_done(&node.local_view_until(deadline)?)? {
-        return Ok(());
-    }
-    node.require(features::ENGINES, deadline).await?;
-    let run = async {
-        let _turn = node.watches().queues().backfill.lock().await;
-        while let Some(Write { guards, transaction, .. }) = blocking(|| backfill::step(&node.local_view()?))? {
-            match node.propose(Request::own(guards, transaction), Instant::now() + STEP_TIMEOUT).await? {
-                Outcome::Applied { .. } | Outcome::Raced => {}
-                other => return Err(Error::Unexpected(format!("messages were not put into their queues: {other:?}"))),
-            }
+/// Errors: `Unavailable` if it is not done by the deadline, or this node does not lead.
+pub(super) async fn wait_for_queues(node: &Node, deadline: Instant) -> Result<()> {
+    while !backfill::is_done(&node.local_view()?)? {
+        node.check_leads()?;
+        if Instant::now() + BACKFILL_POLL >= deadline {
+            let reason = "the stored messages are being put into their queues, which happens once; try again";
+            return Err(Error::unavailable(Cause::Other, reason));
         }
-        Ok(())
-    };
-    let unfinished = |reason: String| Error::Unavailable {
-        reason: format!("the stored messages are being put into their queues, which happens once{reason}; try again"),
-        leader: None,
-    };
-    match timeout_at(deadline, run).await {
-        // The caller's own write has certainly not been made.
-        Ok(Err(error)) if error.may_have_applied() => Err(unfinished(format!(" ({error})"))),
-        Ok(done) => done,
-        Err(_) => Err(unfinished(String::new())),
+        sleep(BACKFILL_POLL).await;
     }
+    Ok(())
 }
 
 /// Turns a write into a decision. A write without operations is not proposed.
@@ -84,7 +69,7 @@ pub(super) async fn change_guarded<T>(
     decide: impl Fn(&View) -> Result<(Write, T)>,
 ) -> Result<Done<T>> {
     let decide = |view: &View| decide(view).map(|(write, found)| unless_empty(write, found));
-    change_depending(node, caller, DependsOn::Guards, decide).await
+    change(node, caller, DependsOn::Guards, decide).await
 }
 
 /// Mail to be committed, and where it goes.
@@ -116,17 +101,10 @@ where
     let MailRequest { field, mailbox, mesh, trace, content } = request;
     let claims = mailbox.map(|mailbox| Claims::new(mailbox, content.claims)).transpose()?;
     let (wall_ms, random) = node.id_parts();
-    let context =
-        SendContext { call_id: send::call_id(caller.attempt, random), wall_ms, mesh, trace, has_mail_level: false };
-    let mut outbox = Outbox::new(field, content.mail, context)?;
+    let context = SendContext { call_id: send::call_id(caller.attempt, random), wall_ms, mesh, trace };
+    let outbox = Outbox::new(field, content.mail, context)?;
     let changes = settle::changes(content.transaction)?;
-    require_queues(node, caller.deadline).await?;
-    if outbox.needs_mail_level() {
-        node.require(features::MAIL, caller.deadline).await?;
-    }
-    if node.reach_unless_upgraded(features::MAIL, caller.deadline).await {
-        outbox.set_mail_level();
-    }
+    wait_for_queues(node, caller.deadline).await?;
     let permit = caller.permit.clone();
     let decide = |view: &View| {
         let now_ms = node.log_time_ms();
@@ -135,13 +113,13 @@ where
             Err(Error::NotFound { .. }) if Bug::ClaimNotChecked.is_on() => {
                 settle::commit(view, None, &outbox, &Write::default(), now_ms)?
             }
-            Err(Error::AlreadyExists { kind, name }) => {
+            Err(Error::AlreadyExists { kind, name, .. }) => {
                 // A caller with grants for single mailboxes lacks the permission to overwrite it at all.
                 if let Some(permit) = permit.as_ref().filter(|permit| permit.is_for_some_mailboxes()) {
                     let existing = message::get(view, &name)?.value;
                     permit.check_message(Permission::Write, &existing.from, &existing.to)?;
                 }
-                return Err(Error::AlreadyExists { kind, name });
+                return Err(Error::already_exists(kind, name));
             }
             decided => decided?,
         };
@@ -150,10 +128,8 @@ where
         let found = receipts.into_iter().map(R::from).collect();
         Ok(if is_needed { Decision { write: Some(write), found } } else { unless_empty(write, found) })
     };
-    // The guards do not cover everything that the lease counters were computed from.
-    let depends_on = if changes.attached.is_empty() { DependsOn::Guards } else { DependsOn::View };
     let keep = if outbox.deduplicates() || outbox.publishes() { Keep::Found } else { Keep::Nothing };
-    let Executed { done, .. } = change_with_result(target, caller, depends_on, keep, decide).await?;
+    let done = change_with_result(target, caller, DependsOn::Guards, keep, decide).await?;
     let result = done.decided();
     if !result.succeeded {
         return Ok((result, Vec::new()));
@@ -177,17 +153,16 @@ where
 /// Deletes some messages of a mailbox. Returns the revision, and what was deleted. Errors: `InvalidArgument`; those of a write.
 pub(super) async fn purge(node: &Node, caller: Caller, request: &Purge) -> Result<(u64, Purged)> {
     check_mailbox(&request.mailbox)?;
-    require_queues(node, caller.deadline).await?;
+    wait_for_queues(node, caller.deadline).await?;
     let decide = |view: &View| purge::step(view, request).map(|(write, purged)| unless_empty(write, purged));
-    let Executed { done, .. } = change_with_result(node, caller, DependsOn::View, Keep::Found, decide).await?;
+    let done = change_with_result(node, caller, DependsOn::View, Keep::Found, decide).await?;
     Ok((done.revision, done.found.unwrap_or_default()))
 }
 
 /// Creates or replaces a subscription. Returns the revision. Errors: `InvalidArgument`; `NotFound`; `Refused`; those of a write.
 pub(super) async fn subscribe(node: &Node, caller: Caller, subscription: &Subscription) -> Result<u64> {
     subscriptions::check(subscription)?;
-    require_queues(node, caller.deadline).await?;
-    node.require(features::MAIL, caller.deadline).await?;
+    wait_for_queues(node, caller.deadline).await?;
     let decide = |view: &View| {
         let (_, accounts) = node.accounts(&[subscriptions::SCOPE]);
         let account = accounts.into_iter().flatten().next().unwrap_or_default();
@@ -219,8 +194,7 @@ pub(super) async fn extend(node: &Node, caller: Caller, claims: &Claims, claim_m
 pub(super) async fn redrive(node: &Node, caller: Caller, mailbox: &str, ids: &[String]) -> Result<(u64, u64)> {
     check_mailbox(mailbox)?;
     let decide = |view: &View| Ok(unless_empty(dead_letters::redrive(view, mailbox, ids)?, ()));
-    let Executed { done, .. } =
-        change_with_result(node, caller, DependsOn::Guards, Keep::FoundAndOperations, decide).await?;
+    let done = change_with_result(node, caller, DependsOn::Guards, Keep::FoundAndOperations, decide).await?;
     node.watches().queues().wake_one(mailbox.as_bytes());
     // Counted in the outcome, which may be that of an earlier attempt.
     let count = match done.outcome {
@@ -240,12 +214,8 @@ pub(super) async fn configure(
     settings: &MailboxSettings,
     mask: &UpdateMask,
 ) -> Result<u64> {
-    // Only checks the input here, since bad input must not raise the feature level. These settings can stand in for the stored
-    // ones, because they are valid with any change.
-    let valid = MailboxSettings { max_messages: Some(1), ..MailboxSettings::default() };
-    settings::configure(mailbox, &mask.merge(settings, valid)?)?;
     // A mailbox rejects senders based on the length of its queue, which does not include older messages until the
     // backfill is done.
-    require_queues(node, caller.deadline).await?;
+    wait_for_queues(node, caller.deadline).await?;
     Ok(change_guarded(node, caller, |view| Ok((settings::edit(view, mailbox, settings, mask)?, ()))).await?.revision)
 }

@@ -31,7 +31,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{
     now,
-    operations::{change_guarded, require_queues},
+    operations::{change_guarded, wait_for_queues},
 };
 use crate::{
     execution::{Caller, permissions::Permit},
@@ -67,7 +67,7 @@ pub(super) async fn receive(
     receive::check(request)?;
     let wait = Duration::from_millis(request.wait_ms.min(limits::RECEIVE_WAIT_MAX_MS));
     let until = wait_deadline_within(caller.deadline, wait);
-    require_queues(node, caller.deadline).await?;
+    wait_for_queues(node, caller.deadline).await?;
     let queue = node.watches().queues().open(request.mailbox.as_bytes());
     let consumer = Consumer::new(node, &queue, request, caller.permit.as_ref());
     let mut received = Received::default();
@@ -362,7 +362,11 @@ impl ClaimInFlight {
             drop(view);
             // Under another leader, a retry may have returned these messages.
             if !write.transaction.then.is_empty() {
-                node.propose_in(Some(self.term), Request::own(write.guards, write.transaction), deadline).await?;
+                node.propose(
+                    Request { term: Some(self.term), ..Request::own(write.guards, write.transaction) },
+                    deadline,
+                )
+                .await?;
                 self.queue.wake_one();
             }
             Result::<()>::Ok(())
@@ -428,7 +432,8 @@ mod tests {
     /// Makes one attempt of a call, and returns the token of its claim.
     async fn claim(node: &Arc<Node>, request: &Receive) -> u64 {
         let deadline = Instant::now() + Duration::from_secs(120);
-        let caller = Caller { principal: "ada".into(), attempt: None, deadline, fence: None, slip: None, permit: None };
+        let caller =
+            Caller { principal: "ada".into(), attempt: None, deadline, fence: None, audit_entry: None, permit: None };
         receive(node, caller, request, None).await.unwrap().mail[0].claimed.token
     }
 

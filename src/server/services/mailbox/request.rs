@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshstore_api::{
     Error, Result, limits,
-    model::{ReadMode, features, kind},
+    model::{ReadMode, kind},
 };
 use meshstore_core::{Interest, View};
 use meshstore_domain::{
@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{
     now,
-    operations::{change_guarded, require_queues},
+    operations::{change_guarded, wait_for_queues},
     routing::MeshCache,
 };
 use crate::{execution::Caller, services::lock::operations::wait_deadline_within};
@@ -54,8 +54,7 @@ impl RequestCall<'_> {
         let Self { node, request, expires_at, .. } = &self;
         let deadline = caller.deadline;
         let until = wait_deadline_within(deadline, Duration::from_millis(limits::REQUEST_POLL_MS)).min(*expires_at);
-        require_queues(node, deadline).await?;
-        node.require(features::SERVICES, deadline).await?;
+        wait_for_queues(node, deadline).await?;
         if !node.is_current() {
             node.read(ReadMode::Linearizable, None, deadline).await?;
         }

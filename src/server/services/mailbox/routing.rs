@@ -2,10 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use meshstore_api::{
-    Error, Result,
-    model::{features, millis},
-};
+use meshstore_api::{Error, Result, model::millis};
 use meshstore_core::View;
 use meshstore_domain::{
     mesh::mailbox::{routing::Route, send::ServiceLookup},
@@ -75,7 +72,6 @@ impl MeshCache {
 
 /// Routes messages, and returns whether there were any. Errors: `InvalidArgument`; `NotFound` for the node; those of a write.
 pub(super) async fn route(node: &Node, cache: &MeshCache, caller: Caller, request: &Route) -> Result<Done<bool>> {
-    node.require(features::SERVICES, caller.deadline).await?;
     let decide = |view: &View| {
         let write = meshes::route(view, request, now(node), || cache.recent(node))?;
         let has_routed = !write.transaction.then.is_empty();

@@ -13,21 +13,20 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream::BoxStream};
 use meshstore_api::{
-    Error, Result, limits,
+    Error, Result,
+    error::Cause,
+    limits,
     model::{
         ReadMode,
         document::Permission,
-        features,
         mesh::{Chunk, UploadHeader},
-        proposal::Guards,
     },
     proto::{
         ReadResponse,
         convert::{read_header, required},
         v1::{
-            ReadLargeMessageRequest, ReadLargeMessageResponse, StoreLargeMessageRequest,
+            self, ReadLargeMessageRequest, ReadLargeMessageResponse, StoreLargeMessageRequest,
             store_large_message_request::Frame,
-            {self},
         },
     },
     redact,
@@ -50,7 +49,7 @@ use tokio::{
 use tonic::{Response, Status, Streaming};
 
 use crate::{
-    execution::permissions::proposal_permit,
+    execution::{self, Caller},
     middleware::{
         call::{Call, exact_revision},
         request::Request,
@@ -100,10 +99,11 @@ impl Uploads {
         let mut assembly = Assembly::begin(UploadHeader::try_from(header)?)?;
         let _permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|error| match error {
             TryAcquireError::NoPermits => Error::ResourceExhausted {
+                cause: Cause::Overloaded,
                 reason: format!("this node is storing {} large messages, which is the limit", limits::UPLOADS),
                 retry_after_ms: RETRY_AFTER_MS,
             },
-            TryAcquireError::Closed => Error::Unavailable { reason: "the node is stopping".into(), leader: None },
+            TryAcquireError::Closed => Error::stopping(),
         })?;
         if assembly.is_buffered() {
             while let Some(chunk) = frames.chunk().await? {
@@ -114,7 +114,6 @@ impl Uploads {
                 Assembled::Upload(..) => Err(Error::Unexpected("a small message that became an upload".into()).into()),
             };
         }
-        self.node.require(features::LARGE_MESSAGES, call.deadline).await?;
         let upload = Upload::begin(&self.node, &call, assembly.announced()).await?;
         let mut in_flight = JoinSet::new();
         while let Some(chunk) = frames.chunk().await? {
@@ -156,6 +155,7 @@ impl Incoming {
         let now = Instant::now();
         let until = self.deadline.min(now + IDLE_TIMEOUT);
         let timed_out = |_| Error::DeadlineExceeded {
+            cause: Cause::Other,
             deadline_ms: u64::try_from((until - now).as_millis()).unwrap_or(u64::MAX),
             waiting_for: "the next chunk of the message".into(),
             may_have_applied: false,
@@ -182,33 +182,22 @@ impl Incoming {
 #[derive(Clone)]
 struct Proposer {
     node: Arc<Node>,
-    principal: String,
-    permit: Option<Arc<dyn meshstore_node::Permit>>,
-    deadline: Instant,
+    caller: Caller,
     id: UploadId,
 }
 
 impl Proposer {
     async fn propose(&self, write: Write, deadline: Instant) -> Result<()> {
-        let Write { transaction, guards: compares, meaning, .. } = write;
-        let guards = Guards { compares, ..Guards::default() };
-        let request = meshstore_node::Request {
-            principal: self.principal.clone(),
-            attempt: None,
-            guards,
-            transaction,
-            permit: self.permit.clone(),
-        };
-        meaning.translate(self.node.propose(request, deadline).await?, None).map(drop)
+        execution::write(self.node.as_ref(), Caller { deadline, ..self.caller.clone() }, write).await.map(drop)
     }
 
     /// Stores a chunk. While the proposal queue is full, it waits and tries again.
     async fn put(self, chunk: Chunk) -> Result<()> {
         loop {
-            match self.propose(large::chunk(self.id, chunk.clone()), self.deadline).await {
+            match self.propose(large::chunk(self.id, chunk.clone()), self.caller.deadline).await {
                 Err(Error::ResourceExhausted { retry_after_ms, .. }) if retry_after_ms <= MAX_WAIT_MS => {
                     let retry_at = Instant::now() + Duration::from_millis(retry_after_ms);
-                    if retry_at >= self.deadline {
+                    if retry_at >= self.caller.deadline {
                         return Err(chunk_timeout());
                     }
                     tokio::time::sleep_until(retry_at).await;
@@ -224,7 +213,7 @@ fn not_applied(error: Error) -> Error {
     match error {
         Error::DeadlineExceeded { .. } => chunk_timeout(),
         error if error.may_have_applied() => {
-            Error::Unavailable { reason: format!("a chunk of the message was not stored: {error}"), leader: None }
+            Error::unavailable(Cause::Other, format!("a chunk of the message was not stored: {error}"))
         }
         error => error,
     }
@@ -232,6 +221,7 @@ fn not_applied(error: Error) -> Error {
 
 fn chunk_timeout() -> Error {
     Error::DeadlineExceeded {
+        cause: Cause::Other,
         deadline_ms: limits::DEADLINE_MAX_MS,
         waiting_for: "a chunk of the message to be stored".into(),
         may_have_applied: false,
@@ -245,11 +235,13 @@ impl Upload {
     async fn begin(node: &Arc<Node>, call: &Call, announced: &UploadHeader) -> Result<Self> {
         let (_, random) = node.id_parts();
         let node = Arc::clone(node);
-        let principal = call.principal.clone();
         let deadline = call.deadline;
-        let permit = proposal_permit(call.permit.as_ref());
+        // The fence guards the message, and not its chunks: a fenced caller must still be able to abandon them.
+        let principal = call.principal.clone();
+        let caller =
+            Caller { principal, attempt: None, deadline, fence: None, audit_entry: None, permit: call.permit.clone() };
         // Created before the proposal, so that an upload is also abandoned if its beginning has an unknown outcome.
-        let upload = Self(Proposer { node, principal, permit, deadline, id: UploadId(random) });
+        let upload = Self(Proposer { node, caller, id: UploadId(random) });
         upload.0.propose(large::begin(upload.0.id, announced), deadline).await.map_err(not_applied)?;
         Ok(upload)
     }

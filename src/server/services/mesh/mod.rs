@@ -5,14 +5,12 @@ mod large_messages;
 use std::sync::Arc;
 
 use meshstore_api::{
-    limits,
     model::{
         document::Permission,
-        features,
-        mesh::{MessageFilter, PageRequest, Retention},
+        mesh::{MessageFilter, PageRequest},
         update_mask::UpdateMask,
     },
-    proto::{convert::required, latest, v1},
+    proto::{convert::required, v1},
 };
 use meshstore_core::View;
 use meshstore_domain::{
@@ -27,7 +25,7 @@ use super::handlers::{
     RpcResult, {self},
 };
 use crate::{
-    execution::{self, Decision},
+    execution::{self, Decision, DependsOn},
     middleware::{call::Call, request::Request},
 };
 
@@ -91,19 +89,10 @@ impl handlers::Mesh for Mesh {
         large_messages::read(&self.node, request).await
     }
 
-    async fn set_retention(
-        self: Arc<Self>,
-        request: Request<latest::SetRetentionRequest>,
-    ) -> RpcResult<v1::WriteResponse> {
-        let (call, latest::SetRetentionRequest { attempt, mailbox, retention, update_mask }) =
-            Call::open(request).await?;
+    async fn set_retention(self: Arc<Self>, request: Request<v1::SetRetentionRequest>) -> RpcResult<v1::WriteResponse> {
+        let (call, v1::SetRetentionRequest { attempt, mailbox, retention, update_mask }) = Call::open(request).await?;
         let rule = required("retention", retention)?.into();
         let mask = UpdateMask(update_mask);
-        // Only checks the input here, since bad input must not raise the feature level. Any valid rule can stand in for the
-        // stored one.
-        let valid = Retention { max_age_ms: Some(limits::RETENTION_AGE_MIN_MS), max_count: Some(1) };
-        retention::set(&mailbox, mask.merge(&rule, valid)?)?;
-        self.node.require(features::LARGE_MESSAGES, call.deadline).await?;
         call.change(&self.node, attempt, |view| retention::edit(view, &mailbox, rule, &mask)).await
     }
 
@@ -239,19 +228,21 @@ impl handlers::Mesh for Mesh {
         call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
-    async fn transact(self: Arc<Self>, request: Request<latest::TransactRequest>) -> RpcResult<v1::TransactResponse> {
+    async fn transact(self: Arc<Self>, request: Request<v1::TransactRequest>) -> RpcResult<v1::TransactResponse> {
         let (call, mut request) = Call::open(request).await?;
         let attempt = request.attempt.take();
         let keeps_leases = request.keep_leases;
-        let write = transaction::write(v1::TransactRequest::from(request).try_into()?)?;
-        let WriteResult { revision, succeeded } = if keeps_leases {
-            let target = call.enter(self.node.as_ref()).await?;
+        let write = transaction::write(request.try_into()?)?;
+        let target = call.enter(self.node.as_ref()).await?;
+        let caller = call.caller(attempt)?;
+        let done = if keeps_leases {
             let decide =
                 |view: &View| Ok(Decision { write: Some(lease::keep_leases(view, write.clone())?), found: () });
-            Box::pin(execution::change(&target, call.caller(attempt)?, decide)).await?.decided()
+            Box::pin(execution::change(&target, caller, DependsOn::View, decide)).await?
         } else {
-            call.decide(&self.node, attempt, write).await?
+            execution::write(&target, caller, write).await?
         };
+        let WriteResult { revision, succeeded } = done.decided();
         Ok(Response::new(v1::TransactResponse { revision, leader_id: self.node.id(), succeeded }))
     }
 }

@@ -3,24 +3,16 @@
 use meshstore_api::{
     Result,
     model::{
-        ReadMode, features,
+        ReadMode,
         migration::{Migration, NewMigration, Planned, Progress},
     },
 };
 use meshstore_core::View;
-use meshstore_domain::documents::{
-    access::Actor,
-    has_application_rules,
-    migration::{self, Rules},
-    read,
-};
+use meshstore_domain::documents::{access::Actor, migration, read};
 
-use crate::{
-    execution::{
-        Caller, Core, Decision, DependsOn,
-        results::{Keep, change_with_result},
-    },
-    services::documents::operations::{enable_datetime_indexes, try_level},
+use crate::execution::{
+    Caller, Core, Decision, DependsOn,
+    results::{Keep, change_with_result},
 };
 
 /// What to begin: a new migration, or the undoing of the one with this version.
@@ -29,13 +21,6 @@ pub enum Begin {
     New(NewMigration),
     /// The undoing of the migration with this version.
     Undo(u64),
-}
-
-/// The semantics of the updates in a migration. MongoDB's semantics, which ordinary calls use, need a feature level
-/// that all members support; without it the earlier semantics apply.
-async fn update_semantics<C: Core>(core: &C, caller: &Caller, text: &str) -> Rules {
-    let may_have_updates = ["update", "value", "default"].iter().any(|word| text.contains(word));
-    if may_have_updates && enable_datetime_indexes(core, caller).await { Rules::MongoDb } else { Rules::Early }
 }
 
 /// Begins a migration, or only reports what would be done. Returns the revision and the planned changes. Errors: those of the
@@ -48,37 +33,20 @@ pub async fn begin<C: Core>(
     action: &Begin,
     dry_run: bool,
 ) -> Result<(u64, Vec<Planned>)> {
-    let decide = |view: &View, rules| match action {
-        Begin::New(new) => migration::begin(view, actor, new, author, rules),
-        Begin::Undo(version) => {
-            migration::undo(view, actor, *version, rules).map(|(write, planned)| (Some(write), planned))
-        }
+    let decide = |view: &View| match action {
+        Begin::New(new) => migration::begin(view, actor, new, author),
+        Begin::Undo(version) => migration::undo(view, actor, *version).map(|(write, planned)| (Some(write), planned)),
     };
     if dry_run {
         let (view, _) = core.read(ReadMode::Linearizable, None, caller.deadline).await?;
-        return Ok((view.revision(), decide(&view, Rules::MongoDb)?.1));
-    }
-    let text = match action {
-        Begin::New(new) => new.text.clone(),
-        Begin::Undo(version) => migration::text(&core.at_hand()?, actor, *version).unwrap_or_default(),
-    };
-    let level = match action {
-        // A grant that moves to the new name keeps its expiry.
-        _ if text.contains("renameCollection") => features::APPLICATIONS,
-        Begin::New(new) if has_application_rules(&new.text) => features::APPLICATIONS,
-        _ => features::DATA_LAYER,
-    };
-    core.require(level, caller.deadline).await?;
-    let rules = update_semantics(core, &caller, &text).await;
-    if text.contains("renameField") {
-        try_level(core, &caller, features::NULL_RENAMES).await;
+        return Ok((view.revision(), decide(&view)?.1));
     }
     let executed = change_with_result(core, caller, DependsOn::View, Keep::Found, |view| {
-        let (write, found) = decide(view, rules)?;
+        let (write, found) = decide(view)?;
         Ok(Decision { write, found })
     });
-    let done = executed.await?.done;
-    Ok((done.revision, done.found.unwrap_or_default()))
+    let mut done = executed.await?;
+    Ok((done.revision, done.take_found()?))
 }
 
 /// Adds to each migration the number of documents that it has to go through. Errors: those of a read.

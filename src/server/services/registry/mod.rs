@@ -15,7 +15,6 @@ use meshstore_api::{
     proto::{
         ReadResponse,
         convert::read_header,
-        latest,
         registry::{Commands, Questions},
         v1,
     },
@@ -145,19 +144,19 @@ macro_rules! calls {
         queries { $($question:ident($query:ident);)* }
     ) => {
         impl handlers::Registry for Registry {
-            $(async fn $command(self: Arc<Self>, request: Request<latest::$sent>) -> RpcResult<v1::RegistryItem> {
+            $(async fn $command(self: Arc<Self>, request: Request<v1::$sent>) -> RpcResult<v1::RegistryItem> {
                 self.execute(request, UpdateMask::ALL).await
             })*
 
             async fn configure_registry(
                 self: Arc<Self>,
-                request: Request<latest::ConfigureRegistryRequest>,
+                request: Request<v1::ConfigureRegistryRequest>,
             ) -> RpcResult<v1::RegistryItem> {
                 let mask = UpdateMask(request.message.update_mask.clone());
                 self.execute(request, mask).await
             }
 
-            $(async fn $question(self: Arc<Self>, request: Request<latest::$query>) -> RpcResult<v1::RegistryItems> {
+            $(async fn $question(self: Arc<Self>, request: Request<v1::$query>) -> RpcResult<v1::RegistryItems> {
                 self.query(request).await
             })*
         }

@@ -3,8 +3,7 @@
 use meshstore_api::{
     Error, Result,
     model::{
-        OperationResult, Outcome, features, keyspace,
-        registry::{Command, Defaults, Items, Pushed, Question, Repository},
+        registry::{Command, Defaults, Items, Question, Repository},
         update_mask::UpdateMask,
     },
 };
@@ -20,8 +19,8 @@ use meshstore_domain::{
 };
 
 use crate::execution::{
-    Caller, Core, Decision, DependsOn, Done, blocking, change, result_lost,
-    results::{Executed, Keep, change_with_result, earlier_result},
+    Caller, Core, Decision, DependsOn, Done, blocking, change,
+    results::{Keep, change_with_result, earlier_result},
 };
 
 /// The decision on a change: what to write, and the result as JSON.
@@ -42,7 +41,6 @@ pub(super) async fn execute_masked<C: Core>(
     command: &Command,
     mask: &UpdateMask,
 ) -> Result<(u64, String)> {
-    core.require(features::TEXT, caller.deadline).await?;
     prepare(core, &caller).await?;
     let contract = match command {
         Command::Push { contract, .. } => Some(Odcs::parse(contract)?),
@@ -78,19 +76,13 @@ pub(super) async fn execute_masked<C: Core>(
         Command::SetDefaults(defaults) => return run_once(core, &caller, set_defaults(core, &caller, *defaults)).await,
         _ => {}
     }
-    let executed = change_with_result(core, caller, DependsOn::View, Keep::Found, |view| {
+    let mut done = change_with_result(core, caller, DependsOn::View, Keep::Found, |view| {
         // Comparing long contracts takes time.
         let (write, found) = blocking(|| decide(view))?;
         Ok(Decision { write, found })
-    });
-    let Executed { done: Done { revision, outcome, found }, may_differ } = executed.await?;
-    match found.filter(|_| outcome.is_none() || !may_differ) {
-        Some(found) => Ok((revision, found)),
-        None => {
-            let replay = |view: View| replayed_result(&view, command, contract.as_ref(), outcome.as_ref());
-            core.at_hand().and_then(replay).map(|item| (revision, item)).map_err(|error| result_lost(revision, &error))
-        }
-    }
+    })
+    .await?;
+    Ok((done.revision, done.take_found()?))
 }
 
 /// Runs a command of several transactions, unless an earlier attempt has completed it. Only its end is recorded in the session, so
@@ -107,56 +99,21 @@ async fn run_once<C: Core>(
     if caller.attempt.is_none() {
         return Ok((revision, item));
     }
-    let caller = Caller { fence: None, slip: None, ..caller.clone() };
+    let caller = Caller { fence: None, audit_entry: None, ..caller.clone() };
     let end = |_: &View| Ok(Decision { write: Some(Write::default()), found: item.clone() });
-    let Executed { done, .. } = change_with_result(core, caller, DependsOn::Guards, Keep::Found, end).await?;
+    let done = change_with_result(core, caller, DependsOn::Guards, Keep::Found, end).await?;
     Ok((done.revision, done.found.unwrap_or(item)))
-}
-
-/// The response to a repeated command whose first attempt was executed, but whose result was not kept: the item as it is now.
-fn replayed_result(
-    view: &View,
-    command: &Command,
-    contract: Option<&Odcs>,
-    outcome: Option<&Outcome>,
-) -> Result<String> {
-    match command {
-        Command::Push { .. } => {
-            let id = contract.map(Odcs::id).unwrap_or_default();
-            let current: Pushed = parsed("contract", &read::get_item(view, Repository::Contracts, id)?)?;
-            written(&Pushed {
-                changed: true,
-                findings: contract.map(|one| one.findings.clone()).unwrap_or_default(),
-                ..current
-            })
-        }
-        Command::Create { repository, .. } => {
-            let results = match outcome {
-                Some(Outcome::Applied { results, .. }) => results.as_slice(),
-                _ => &[],
-            };
-            let id = results.iter().find_map(|result| match result {
-                OperationResult::Put { key, .. } if key.scope().keyspace == keyspace::DOCUMENTS => {
-                    Some(String::from_utf8_lossy(&key.user_bytes()).into_owned())
-                }
-                _ => None,
-            });
-            read::get_item(view, *repository, &id.unwrap_or_default())
-        }
-        Command::Act { repository, id, .. } => read::get_item(view, *repository, id),
-        Command::Configure(_) => written(&contract::settings(view)?),
-        Command::SetDefaults(defaults) => written(defaults),
-        Command::Delete { .. } | Command::Rebuild => Ok("null".into()),
-    }
 }
 
 /// Creates or updates the registry's collections, unless they already match what this binary expects.
 async fn prepare<C: Core>(core: &C, caller: &Caller) -> Result<()> {
-    if registry::prepare(&core.at_hand()?)?.is_none() {
+    if registry::prepare(&core.local_view()?)?.is_none() {
         return Ok(());
     }
-    let caller = Caller { attempt: None, fence: None, slip: None, ..caller.clone() };
-    change(core, caller, |view| Ok(Decision { write: registry::prepare(view)?, found: () })).await.map(drop)
+    let caller = Caller { fence: None, ..caller.for_step() };
+    change(core, caller, DependsOn::View, |view| Ok(Decision { write: registry::prepare(view)?, found: () }))
+        .await
+        .map(drop)
 }
 
 /// Changes all contracts, with a transaction for each. Returns the last revision and the results.
@@ -167,14 +124,14 @@ async fn change_all_contracts<C: Core, T>(
 ) -> Result<(u64, Vec<T>)> {
     let mut all = Vec::new();
     let mut last_id = String::new();
-    let mut revision = core.at_hand()?.revision();
+    let mut revision = core.local_view()?.revision();
     loop {
-        let ids = read::ids(&core.at_hand()?, &last_id)?;
+        let ids = read::ids(&core.local_view()?, &last_id)?;
         let Some(end) = ids.last() else { return Ok((revision, all)) };
         last_id.clone_from(end);
         for id in &ids {
             let caller = Caller { attempt: None, ..caller.clone() };
-            let done: Done<T> = change(core, caller, |view| {
+            let done: Done<T> = change(core, caller, DependsOn::View, |view| {
                 let (write, found) = decide(view, id)?;
                 Ok(Decision { write, found })
             })
@@ -194,13 +151,13 @@ async fn rebuild<C: Core>(core: &C, caller: &Caller) -> Result<(u64, String)> {
 /// Sets the defaults for contracts that state no settings of their own, and updates the contracts that follow the previous
 /// defaults.
 async fn set_defaults<C: Core>(core: &C, caller: &Caller, defaults: Defaults) -> Result<(u64, String)> {
-    let old_defaults = contract::defaults(&core.at_hand()?)?;
+    let old_defaults = contract::defaults(&core.local_view()?)?;
     let adopt = |view: &View, id: &str| contract::adopt_defaults(view, id, old_defaults, defaults);
     // The new defaults are stored after the contracts are updated. So if this is interrupted and repeated, it finds the contracts
     // that are left. The second pass updates those created in between.
     change_all_contracts(core, caller, adopt).await?;
     let sessionless = Caller { attempt: None, ..caller.clone() };
-    let done = change(core, sessionless, |view| {
+    let done = change(core, sessionless, DependsOn::View, |view| {
         Ok(Decision { write: Some(contract::set_defaults(view, &defaults)?), found: () })
     });
     let Done { revision, .. } = done.await?;

@@ -9,32 +9,22 @@ use meshstore_api::{
     Error, Result,
     model::{
         Key, OperationResult, Outcome, ReadMode,
-        proposal::Guards,
         topology::{Cause, Edit, ItemKind, KeepExisting, MeshChange, Note, Selector, Spec},
     },
     proto::{convert::read_header, v1},
 };
 use meshstore_core::View;
 use meshstore_domain::{
-    Write, lock, presence,
-    topology::{
-        Draft,
-        applied::Report,
-        change as rules, confirm, history, {self},
-    },
+    Write, presence,
+    topology::{self, Draft, applied::Report, change as rules, confirm, history},
 };
-use meshstore_node::{Node, Request};
+use meshstore_node::Node;
 use tokio::time::Instant;
 use tonic::Response;
 
 use super::{NewIds, RpcResult, Topology};
 use crate::{
-    execution::{
-        Caller, Core, Decision,
-        permissions::proposal_permit,
-        transactions::Target,
-        {self},
-    },
+    execution::{self, Caller, Core, Decision, DependsOn, transactions::Target},
     middleware::call::{Call, write_response},
 };
 
@@ -73,23 +63,6 @@ pub(super) struct Done {
     entries: Vec<Key>,
 }
 
-/// What must be done before a change can be proposed.
-enum Prerequisite {
-    /// The change needs this feature level. It is raised only now, since that rules out a downgrade.
-    FeatureLevel(u32),
-    /// The change removes too many nodes that are currently present; this write ends some of those presences first.
-    EndPresences(Box<Write>),
-}
-
-impl Prerequisite {
-    fn of(view: &View, change: &Write, known_level: u32) -> Result<Option<Self>> {
-        if let Some(level) = topology::required_level(change).filter(|level| *level > known_level) {
-            return Ok(Some(Self::FeatureLevel(level)));
-        }
-        Ok(presence::end_before(view, change)?.map(Box::new).map(Self::EndPresences))
-    }
-}
-
 impl Topology {
     pub(super) async fn begin_change(
         &self,
@@ -118,29 +91,22 @@ impl Topology {
             // A transaction admits only one call at a time.
             Target::Inside(_) => None,
         };
-        let mut known_level = 0;
         let done = loop {
-            let missing = Mutex::new(None);
+            let too_large = Mutex::new(None);
             let decide = |view: &View| {
                 let write = decide(view, note)?;
                 if let Some(write) = &write
-                    && let Some(prerequisite) = Prerequisite::of(view, write, known_level)?
+                    && presence::end_before(view, write)?.is_some()
                 {
-                    *missing.lock().unwrap_or_else(PoisonError::into_inner) = Some(prerequisite);
+                    *too_large.lock().unwrap_or_else(PoisonError::into_inner) = Some(write.clone());
                     // The session does not remember an error of this kind, so the call can be decided again.
                     return Err(Error::Conflict("the topology".into()));
                 }
                 Ok(Decision { write, found: () })
             };
-            let result = execution::change(target, caller.clone(), decide).await;
-            match (result, missing.into_inner().unwrap_or_else(PoisonError::into_inner)) {
-                (Err(Error::Conflict(_)), Some(Prerequisite::FeatureLevel(level))) => {
-                    target.require(level, caller.deadline).await?;
-                    known_level = level;
-                }
-                (Err(Error::Conflict(_)), Some(Prerequisite::EndPresences(write))) => {
-                    self.end_presences(change, *write).await?;
-                }
+            let result = execution::change(target, caller.clone(), DependsOn::View, decide).await;
+            match (result, too_large.into_inner().unwrap_or_else(PoisonError::into_inner)) {
+                (Err(Error::Conflict(_)), Some(write)) => Box::pin(self.end_presences(change, write)).await?,
                 (result, _) => break result?,
             }
         };
@@ -148,21 +114,14 @@ impl Topology {
         Ok(Done { revision: done.revision, changed: done.outcome.is_some(), entries })
     }
 
-    /// Ends presences ahead of a change, in a transaction of its own.
+    /// If `write` removes too many nodes that are present, ends some of their presences first, in a transaction of its own.
     async fn end_presences(&self, change: &Change<'_>, write: Write) -> Result<()> {
         if change.is_in_transaction() {
             let text = "the change removes more nodes that are present than a transaction can: make it outside of one";
             return Err(Error::Refused(text.into()));
         }
-        let Caller { principal, deadline, fence, permit, .. } = change.caller.clone();
-        let Write { transaction, guards: mut compares, meaning, .. } = write;
-        compares.extend(fence.as_ref().map(lock::guard));
-        let guards = Guards { compares, ..Guards::default() };
-        let permit = proposal_permit(permit.as_ref());
-        match self.node.propose(Request { principal, attempt: None, guards, transaction, permit }, deadline).await? {
-            Outcome::Raced => Ok(()),
-            outcome => meaning.translate(outcome, None).map(drop),
-        }
+        let decide = |view: &View| Ok(Decision { write: presence::end_before(view, &write)?, found: () });
+        execution::change(self.node.as_ref(), change.caller.for_step(), DependsOn::Guards, decide).await.map(drop)
     }
 
     /// Executes a change of individual items.

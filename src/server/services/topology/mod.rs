@@ -38,9 +38,7 @@ use super::handlers::{
     RpcResult, {self},
 };
 use crate::{
-    execution::{
-        Decision, {self},
-    },
+    execution::{self, Decision, DependsOn},
     middleware::{
         call::{Call, write_response},
         request::Request,
@@ -272,7 +270,10 @@ impl handlers::Topology for Topology {
         let show = |view: &View| {
             let mesh = find(view, ItemKind::Mesh, "mesh_id", &mesh_id, &mesh_name)?;
             let pending = confirm::pending_for(view, mesh.value.id())?;
-            Ok((v1::MeshInfo::try_from(mesh)?, pending.map(Into::into)))
+            Ok((
+                v1::MeshInfo::try_from(mesh)?,
+                pending.map(|(revision, pending)| v1::PendingChange::new(revision, pending)),
+            ))
         };
         call.read(&self.node, read, None, show).await
     }
@@ -377,7 +378,7 @@ impl handlers::Topology for Topology {
             Ok(Decision { write: Some(report.clone()), found: () })
         };
         let target = call.enter(self.node.as_ref()).await?;
-        let revision = execution::change(&target, call.caller(attempt)?, decide).await?.revision;
+        let revision = execution::change(&target, call.caller(attempt)?, DependsOn::View, decide).await?.revision;
         Ok(write_response(&self.node, revision))
     }
 

@@ -19,12 +19,11 @@ use futures_util::{
     },
 };
 use meshstore_api::{
-    Error, Result, limits,
+    Error, Result,
+    error::Cause,
+    limits,
     model::{Principal, document::Permission, watch::WatchMessage},
-    proto::v1::{
-        watch_request::What,
-        {self},
-    },
+    proto::v1::{self, watch_request::What},
 };
 use meshstore_domain::documents::access::Actor;
 use meshstore_node::{Node, Permit as _};
@@ -69,7 +68,7 @@ impl handlers::Watch for Watch {
             _ => return self.begin(request).await,
         };
         // The audit trail records the beginning of the watch, but not its messages.
-        let pending = self.auditor.begin(&mut request, "watch", false, |_| subject).await?;
+        let pending = self.auditor.begin(&mut request, "watch", false, |_| subject);
         let result = self.begin(request).await;
         self.auditor.end(pending, result, |_| Summary::default()).await
     }
@@ -144,7 +143,7 @@ impl WatchSlot {
         if slot.0.fetch_add(1, SeqCst) >= limits::WATCHES_PER_CONNECTION {
             let max = limits::WATCHES_PER_CONNECTION;
             let reason = format!("this connection has {max} watches, which is the limit; use another connection");
-            return Err(Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS });
+            return Err(Error::ResourceExhausted { cause: Cause::Overloaded, reason, retry_after_ms: RETRY_AFTER_MS });
         }
         Ok(slot)
     }

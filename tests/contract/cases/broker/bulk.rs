@@ -5,8 +5,8 @@ use std::time::Duration;
 use meshstore::{
     Client, Error,
     client::{BatchError, BatchProgress, DataClient, DataQuery, Declaration, Documents, IndexSpec},
-    limits,
 };
+use meshstore_api::limits;
 use serde_json::{Value as Json, json};
 
 use super::documents::{collection, service};

@@ -8,8 +8,8 @@ use meshstore::{
         Access, CollectionIndex, CollectionSettings, Declaration, Document, Documents, FindAndUpdate, IndexSpec,
         IndexState, Modification, Permission, SortField,
     },
-    limits,
 };
+use meshstore_api::limits;
 use serde_json::{Value as Json, json, value::RawValue};
 use tokio::task::JoinSet;
 

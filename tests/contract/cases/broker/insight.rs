@@ -5,7 +5,8 @@ use std::{fmt::Debug, time::Duration};
 use meshstore::{
     Client, Error,
     client::{
-        ClusterWide, Declaration, DocumentRetention, Documents, IndexSpec, Permission, Retained, ShapeUse, SortField,
+        ClusterWide, Declaration, DocumentRetention, Documents, IndexSpec, Permission, RetentionStatus, ShapeUse,
+        SortField,
     },
 };
 use serde_json::json;
@@ -82,7 +83,7 @@ async fn keep(documents: &Documents, after_ms: u64, field: &str) {
 }
 
 /// Waits until the retention of a collection reports this state, and returns it.
-async fn wait_for_retention(documents: &Documents, predicate: impl Fn(&Retained) -> bool) -> Retained {
+async fn wait_for_retention(documents: &Documents, predicate: impl Fn(&RetentionStatus) -> bool) -> RetentionStatus {
     let mut last = None;
     for _ in 0..1_200 {
         let retained = documents.retention().await.unwrap();

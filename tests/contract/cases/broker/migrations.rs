@@ -5,8 +5,8 @@ use std::time::Duration;
 use meshstore::{
     Client, Error,
     client::{Declaration, DocumentRetention, Documents, Event, IndexSpec, Migrations, Permission},
-    model::migration::{Migration, MigrationState, NewMigration, Steer},
 };
+use meshstore_api::model::migration::{Migration, MigrationState, NewMigration, Steer};
 use serde_json::{Value as Json, json};
 
 use super::documents::service;

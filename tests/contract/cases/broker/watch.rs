@@ -5,8 +5,8 @@ use std::time::Duration;
 use meshstore::{
     Client, Error,
     client::{Declaration, Documents, Event, Permission, Watch, WatchBuilder, Watched},
-    limits,
 };
+use meshstore_api::limits;
 use serde_json::{Value as Json, json};
 
 use super::documents::{collection, denied, service};

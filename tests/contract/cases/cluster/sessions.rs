@@ -5,14 +5,12 @@ use std::{collections::BTreeSet, time::Duration};
 
 use meshstore::{
     Client, Error, Result,
-    proto::{
-        error_from_status,
-        v1::{
-            Attempt, CloseSessionRequest, DeleteStateRequest, GetStateRequest, KeepSessionRequest, OpenSessionRequest,
-            PutStateRequest, StoreMessageRequest, mesh_client::MeshClient, session_client::SessionClient,
-        },
+    proto::v1::{
+        Attempt, CloseSessionRequest, DeleteStateRequest, GetStateRequest, KeepSessionRequest, OpenSessionRequest,
+        PutStateRequest, StoreMessageRequest, mesh_client::MeshClient, session_client::SessionClient,
     },
 };
+use meshstore_api::proto::error_from_status;
 use tokio::task::JoinSet;
 use tonic::{Request, Response, Status};
 

@@ -5,15 +5,12 @@ use std::{collections::BTreeSet, time::Duration};
 use meshstore::{
     Client, Error, Result,
     client::{
-        AttachedKey, Change, Condition, Isolation, Kept, KeyFilter, LogEntry, Message, NamespaceSettings, PageRequest,
-        RecordId, Set, Transaction, Value,
+        AttachedKey, Change, Condition, Isolation, KeyFilter, LogEntry, Message, NamespaceSettings, PageRequest,
+        RecordId, Renewals, Set, Transaction, Value,
     },
-    limits,
-    proto::{
-        error_from_status,
-        v1::{Attempt, GrantLeaseRequest, RevokeLeaseRequest, lease_client::LeaseClient},
-    },
+    proto::v1::{Attempt, GrantLeaseRequest, RevokeLeaseRequest, lease_client::LeaseClient},
 };
+use meshstore_api::{limits, proto::error_from_status};
 
 use super::locks::hold;
 use crate::contract::cases::{SHORT_TTL, assert_missing, cases, invalid_field, leader, session, unique};
@@ -154,7 +151,7 @@ async fn many_leases_are_renewed_at_one_revision(client: &Client) {
     }
     assert_eq!(ids.iter().collect::<BTreeSet<_>>().len(), 5);
     leases.revoke(ids[4]).await.unwrap();
-    let Kept { kept, missing } = leases.keep_all_alive(ids.clone()).await.unwrap();
+    let Renewals { kept, missing } = leases.keep_all_alive(ids.clone()).await.unwrap();
     let expected: BTreeSet<_> = ids[..4].iter().map(|id| (*id, 60_000)).collect();
     assert_eq!((kept.into_iter().collect::<BTreeSet<_>>(), missing), (expected, vec![ids[4]]));
     let revisions: Vec<u64> = {
@@ -286,7 +283,7 @@ async fn invalid_lease_requests_get_a_specific_error(client: &Client) {
         assert_eq!(invalid_field(leases.grant_only(ttl, None).await), "ttl_ms");
     }
     let id = leases.grant_only(MINUTE, None).await.unwrap();
-    let taken = Error::AlreadyExists { kind: "lease", name: id.to_string() };
+    let taken = Error::already_exists("lease", id.to_string());
     assert_eq!(leases.grant_only(MINUTE, Some(id)).await, Err(taken));
     assert_eq!(invalid_field(leases.keep_all_alive(vec![]).await), "ids");
     assert_eq!(invalid_field(leases.keep_all_alive(vec![0]).await), "ids");

@@ -5,14 +5,14 @@ use std::time::Duration;
 use meshstore::{
     Client, Error, Result,
     client::{Change, Fence, LockGuard, NamespaceSettings, RecordId, Set, Transaction, Value},
-    proto::{
-        error_from_status,
-        lease::{FENCE, fence_header},
-        v1::{
-            AcquireLockRequest, Attempt, GetStateRequest, OpenSessionRequest, ReleaseLockRequest,
-            lock_client::LockClient, mesh_client::MeshClient, session_client::SessionClient,
-        },
+    proto::v1::{
+        AcquireLockRequest, Attempt, GetStateRequest, OpenSessionRequest, ReleaseLockRequest, lock_client::LockClient,
+        mesh_client::MeshClient, session_client::SessionClient,
     },
+};
+use meshstore_api::proto::{
+    convert::lease::{FENCE, fence_header},
+    error_from_status,
 };
 use meshstore_test_support::processes::until;
 use tokio::task::JoinSet;

@@ -5,15 +5,15 @@ use bytes::Bytes;
 use meshstore::{
     Client, Error, Result,
     client::{Change, LargeContent, Message, MessageFilter, RecordId, Transaction},
+    proto::v1::{
+        Attempt, LargeMessageHeader, OpenSessionRequest, StoreLargeMessageRequest, mesh_client::MeshClient,
+        session_client::SessionClient,
+    },
+};
+use meshstore_api::{
     limits,
     model::mesh::{Chunk, UploadHeader},
-    proto::{
-        error_from_status,
-        v1::{
-            Attempt, LargeMessageHeader, OpenSessionRequest, StoreLargeMessageRequest, mesh_client::MeshClient,
-            session_client::SessionClient,
-        },
-    },
+    proto::error_from_status,
 };
 use tokio_stream::StreamExt;
 

@@ -3,12 +3,9 @@
 use meshstore::{
     Client,
     client::{Message, MessageFilter, PageRequest},
-    limits,
-    proto::v1::{
-        mesh_client::MeshClient,
-        {self},
-    },
+    proto::v1::{self, mesh_client::MeshClient},
 };
+use meshstore_api::limits;
 use prost::Message as _;
 
 use super::single::message;

@@ -105,7 +105,7 @@ async fn send_does_not_destroy_a_message_between_others(client: &Client) {
     let mailboxes = client.mailboxes();
     mailboxes.send(vec![message("east", &east)]).await.unwrap();
     let refused = mailboxes.send(vec![OutgoingMessage::new("west", west.name(), ""), message("west", &west)]).await;
-    assert_eq!(refused, Err(Error::AlreadyExists { kind: "message", name: id.clone() }));
+    assert_eq!(refused, Err(Error::already_exists("message", id.clone())));
     assert_eq!((counts(&east).await, counts(&west).await), ([1, 0, 0, 0], [0; 4]));
     // A sender may overwrite its own messages, and `StoreMessage` may overwrite any message.
     mailboxes.send(vec![message("east", &west)]).await.unwrap();

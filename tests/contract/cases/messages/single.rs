@@ -1,6 +1,7 @@
 //! Messages, one at a time.
 
-use meshstore::{Client, client::Message, limits};
+use meshstore::{Client, client::Message};
+use meshstore_api::limits;
 
 use crate::contract::cases::{assert_missing, cases, invalid_field, unique};
 

@@ -4,15 +4,12 @@
 use meshstore::{
     Client,
     client::{KeyFilter, Kv, PageRequest, Set, Value},
-    proto::{
-        error_from_status,
-        v1::{
-            Attempt, ReadOptions, SetValue, StorageCountRequest, StorageDeleteManyRequest, StorageSetManyRequest,
-            StorageSetRequest, StorageValue, WriteCondition, storage_client::StorageClient, storage_value,
-            write_condition,
-        },
+    proto::v1::{
+        Attempt, ReadOptions, SetValue, StorageCountRequest, StorageDeleteManyRequest, StorageSetManyRequest,
+        StorageSetRequest, StorageValue, WriteCondition, storage_client::StorageClient, storage_value, write_condition,
     },
 };
+use meshstore_api::proto::error_from_status;
 
 use crate::contract::cases::{cases, invalid_field, leader, session, unique};
 

@@ -11,11 +11,9 @@ use meshstore::{
             Cause, JoinPolicy, MeshChange, NodeChange, NodeSpec, RegionChange, RouteChange, RouteSpec, Selector, Spec,
         },
     },
-    proto::{
-        error_from_status,
-        v1::{self, presence_client::PresenceClient},
-    },
+    proto::v1::{self, presence_client::PresenceClient},
 };
+use meshstore_api::proto::error_from_status;
 use serde_json::json;
 
 use crate::contract::cases::{SHORT_TTL, assert_missing, cases, invalid_field, leader, session, unique};

@@ -5,15 +5,9 @@ use std::collections::BTreeSet;
 use meshstore::{
     Client, Error,
     client::{Access, Entry, Filter, Kv, NamespaceSettings, Operator, ReadMode, Set, SortField, Value},
-    proto::{
-        error_from_status,
-        v1::{
-            StorageQueryRequest, filter,
-            storage_client::StorageClient,
-            {self},
-        },
-    },
+    proto::v1::{self, StorageQueryRequest, filter, storage_client::StorageClient},
 };
+use meshstore_api::proto::error_from_status;
 use tokio::task::JoinSet;
 
 use crate::contract::cases::{assert_missing, cases, invalid_field, leader, unique};

@@ -5,8 +5,8 @@ use std::fmt::Debug;
 use meshstore::{
     Client, Result,
     client::{Page, PageRequest, Stored, Written},
-    limits,
 };
+use meshstore_api::limits;
 
 use crate::contract::cases::{assert_missing, cases, invalid_field, table_cases, unique};
 

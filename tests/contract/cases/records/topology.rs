@@ -7,15 +7,13 @@ use meshstore::{
     client::{
         PageRequest,
         topology::{
-            Cause, Edit, HistoryEntry, Item, JoinPolicy, Kept, MeshChange, MeshTopology, NodeChange, NodeSpec,
+            Cause, Edit, HistoryEntry, Item, JoinPolicy, KeepExisting, MeshChange, MeshTopology, NodeChange, NodeSpec,
             RegionChange, RouteChange, RouteSpec, Selector, Spec, Status, Topology,
         },
     },
-    proto::{
-        error_from_status,
-        v1::{Attempt, JoinMeshRequest, MeshFields, NodeFields, SeedMeshRequest, topology_client::TopologyClient},
-    },
+    proto::v1::{Attempt, JoinMeshRequest, MeshFields, NodeFields, SeedMeshRequest, topology_client::TopologyClient},
 };
+use meshstore_api::proto::error_from_status;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::task::JoinSet;
 
@@ -269,7 +267,7 @@ async fn a_whole_mesh_is_applied_as_one_change(client: &Client) {
     // With `keeping`, nodes and routes that the specification omits are kept.
     let nothing = Spec { mesh: mesh.clone(), ..Spec::default() };
     let gone = async |nodes, routes| {
-        let keeping = topology.clone().keeping(Kept { nodes, routes });
+        let keeping = topology.clone().keeping(KeepExisting { nodes, routes });
         keeping.plan(nothing.clone(), None).await.unwrap().len()
     };
     assert_eq!([gone(true, true).await, gone(true, false).await, gone(false, true).await], [0, 12, 24]);

@@ -8,12 +8,9 @@ use meshstore::{
         Changed, Event, Isolation, Keys, Kv, Message, NamespaceSettings, Set, Stored, Target, Transaction, Value,
         Watch, WatchBuilder, Watched,
     },
-    limits,
-    proto::{
-        error_from_status,
-        v1::{WatchRequest, watch_client::WatchClient, watch_request, watch_response},
-    },
+    proto::v1::{WatchRequest, watch_client::WatchClient, watch_request, watch_response},
 };
+use meshstore_api::{limits, proto::error_from_status};
 
 use crate::contract::cases::{cases, invalid_field, leader, unique};
 

@@ -9,15 +9,12 @@ use meshstore::{
         Condition, Filter, InteractiveTransaction, Isolation, KeyFilter, Kv, Message, MessageFilter, NamespaceChange,
         NamespaceSettings, PageRequest, ReadMode, Set, SortField, Value, Version,
     },
-    limits,
-    proto::{
-        error_from_status,
-        v1::{
-            Attempt, BeginTransactionRequest, CommitTransactionRequest, RollbackTransactionRequest,
-            storage_client::StorageClient,
-        },
+    proto::v1::{
+        Attempt, BeginTransactionRequest, CommitTransactionRequest, RollbackTransactionRequest,
+        storage_client::StorageClient,
     },
 };
+use meshstore_api::{limits, proto::error_from_status};
 use serde_json::json;
 use tonic::{Response, Status};
 

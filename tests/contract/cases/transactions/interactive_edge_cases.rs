@@ -6,12 +6,9 @@ use std::{fmt::Debug, time::Duration};
 use meshstore::{
     Client, Error, Result,
     client::{Filter, Isolation, KeyFilter, NamespaceChange, NamespaceSettings, Operator, Set, SortField, Value},
-    limits,
-    proto::{
-        error_from_status,
-        v1::{Attempt, StorageSetRequest, storage_client::StorageClient},
-    },
+    proto::v1::{Attempt, StorageSetRequest, storage_client::StorageClient},
 };
+use meshstore_api::{limits, proto::error_from_status};
 use serde_json::json;
 
 use crate::contract::cases::{assert_missing, cases, invalid_field, leader, session, unique};

@@ -16,12 +16,7 @@ use meshstore_core::{
 };
 use meshstore_domain::{
     Write,
-    documents::{
-        access::Actor,
-        collection,
-        migration::{self, Rules},
-        read, write,
-    },
+    documents::{access::Actor, collection, migration, read, write},
 };
 use meshstore_test_support::state_machine::{Store, put};
 use proptest::{
@@ -218,14 +213,14 @@ fn round_trip(case: &Case) -> Verdict {
     let mut applied = 0;
     for (version, file) in (1..).zip(&files) {
         let new = NewMigration { version, name: "next".into(), after: applied, text: json!(file).to_string() };
-        let (write, _) = migration::begin(&shop.view(), &shop.actor, &new, "ada", Rules::MongoDb).unwrap();
+        let (write, _) = migration::begin(&shop.view(), &shop.actor, &new, "ada").unwrap();
         if shop.complete(write.unwrap(), version) != MigrationState::Applied {
             break;
         }
         applied = version;
     }
     for version in (1..=applied).rev() {
-        let (write, _) = migration::undo(&shop.view(), &shop.actor, version, Rules::MongoDb).unwrap();
+        let (write, _) = migration::undo(&shop.view(), &shop.actor, version).unwrap();
         assert_eq!(shop.complete(write, version), MigrationState::Withdrawn, "{}", json!(files));
     }
     assert_eq!(shop.documents(), original, "{}", json!(files));

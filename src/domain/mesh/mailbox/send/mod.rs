@@ -11,7 +11,7 @@ use std::{borrow::Cow, collections::BTreeSet};
 use meshstore_api::{
     Error, Result, limits,
     model::{
-        Key, features, kind,
+        Key, kind,
         mail::{Envelope, Mail, MailReceipt, SERVICE_HEADER, request_of},
         mailbox::{OutgoingMessage, SentMessage},
         mesh::Message,
@@ -57,9 +57,6 @@ pub struct SendContext {
     pub mesh: String,
     /// The sender's tracing span.
     pub trace: Option<TraceContext>,
-    /// Whether the cluster has reached the feature level `MAIL`. Until then, plain messages are stored in the format
-    /// that every release reads.
-    pub has_mail_level: bool,
 }
 
 /// A W3C trace context.
@@ -159,18 +156,6 @@ impl Outbox {
         Ok(Cow::Owned(outbox))
     }
 
-    /// Records that the cluster has reached the feature level `MAIL`.
-    #[doc(hidden)]
-    pub fn set_mail_level(&mut self) {
-        self.context.has_mail_level = true;
-    }
-
-    /// Whether the write needs the feature level `MAIL`.
-    #[doc(hidden)]
-    pub fn needs_mail_level(&self) -> bool {
-        self.mail.iter().any(|prepared| !prepared.mail.is_plain())
-    }
-
     /// Whether a message has a deduplication key.
     pub fn deduplicates(&self) -> bool {
         self.mail.iter().any(|prepared| !prepared.mail.dedup_key.is_empty())
@@ -217,7 +202,7 @@ impl Outbox {
             acknowledged,
             now_ms,
             write: Write::default(),
-            arrivals: Arrivals::new(view, now_ms, self.context.has_mail_level),
+            arrivals: Arrivals::new(view, now_ms, true),
             deduplication: Deduplication::new(self.context.call_id),
             discards: Discards::default(),
             forwarded: BTreeSet::new(),
@@ -230,7 +215,7 @@ impl Outbox {
         let WriteBuilder { mut write, discards, .. } = sending;
         if self.publishes() {
             write.guards.extend(subscriptions::guards(view));
-        } else if self.context.has_mail_level && !self.context.mesh.is_empty() && !self.mail.is_empty() {
+        } else if !self.context.mesh.is_empty() && !self.mail.is_empty() {
             // A receiver may get another address before the write is applied.
             write.guards.push(Compare::unchanged_since(mail_moves::SCOPE, view.revision()));
         }
@@ -331,16 +316,14 @@ impl WriteBuilder<'_> {
         if !mail.forwards.is_empty() {
             self.inherit_from_forwarded(mail, &mut record)?;
         }
-        if let Some(trace) = self.context.trace.as_ref().filter(|_| self.context.has_mail_level) {
+        if let Some(trace) = &self.context.trace {
             envelope::add_trace(&mut record.envelope, trace);
         }
         if prepared.is_publication() {
             return self.publish(prepared, record);
         }
         let receipt = SentMessage { id: id.clone(), duplicate: false }.into();
-        if let Some(request_id) = request_of(&record.to)
-            && self.view.has_reached(features::SERVICES)?
-        {
+        if let Some(request_id) = request_of(&record.to) {
             if mail.delay_ms > 0 {
                 return Err(Error::invalid("delay_ms", "", "must not be set for the reply to a request"));
             }
@@ -384,7 +367,7 @@ impl WriteBuilder<'_> {
         let existing = self.view.record(key)?;
         let parties = existing.as_ref().and_then(|record| Parties::of(&record.entries));
         if parties.is_some_and(|Parties { from, to }| from != sender && to != sender) {
-            return Err(Error::AlreadyExists { kind: kind::MESSAGE, name: id.into() });
+            return Err(Error::already_exists(kind::MESSAGE, id));
         }
         self.write.guards.push(Compare::written_at(key.clone(), existing.map_or(0, |record| record.mod_revision)));
         Ok(())

@@ -1,12 +1,20 @@
 //! The two kinds of failure.
 //!
-//! An [`Error`] is a *response* to a caller. Its few variants are chosen by what the caller should do next. A [`Fault`] means a
-//! *broken node* (I/O, a checksum, an impossible state). It stops the node with its reason and never becomes a response: nothing
-//! converts a `Fault` into an `Error`.
+//! An [`Error`] is a *response* to a caller. Its few variants are chosen by what the caller should do next. Where a program needs
+//! to know more, the error has a [`Cause`]; its text is only for people.
+//!
+//! A [`Fault`] means a *broken node* (I/O, a checksum, an impossible state). It stops the node with its reason and never becomes a
+//! response: nothing converts a `Fault` into an `Error`.
+
+mod cause;
 
 use std::{fmt, io, path::Path, sync::Arc};
 
-use crate::{limits, model::lookalike};
+pub use self::cause::Cause;
+use crate::{
+    limits,
+    model::{duplicate::Duplicate, lookalike},
+};
 
 /// The result of a user's call.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -40,6 +48,8 @@ pub enum Error {
         kind: &'static str,
         /// Its name.
         name: String,
+        /// What collides, if a document was refused because its id or a unique value is taken.
+        duplicate: Option<Box<Duplicate>>,
     },
     /// The stored state does not allow the change (a limit, a reference, a unique field). Nothing changed.
     #[error("refused: {0}")]
@@ -99,7 +109,9 @@ pub enum Error {
     /// The node cannot serve the call now, and certainly did not apply it. Another node may be able to.
     #[error("unavailable: {reason}")]
     Unavailable {
-        /// The reason.
+        /// Why, for programs.
+        cause: Cause,
+        /// Why, for people.
         reason: String,
         /// The client address of the leader, if known.
         leader: Option<String>,
@@ -110,6 +122,8 @@ pub enum Error {
     /// The deadline has passed. `may_have_applied` says whether the outcome of a write is unknown.
     #[error("deadline of {deadline_ms} ms passed, waiting for {waiting_for}")]
     DeadlineExceeded {
+        /// Why, for programs.
+        cause: Cause,
         /// The deadline, in milliseconds.
         deadline_ms: u64,
         /// What the call was waiting for.
@@ -120,7 +134,9 @@ pub enum Error {
     /// A queue or a disk is full. Certainly not applied; try again after the given time.
     #[error("no room: {reason}{}", retry_advice(*retry_after_ms))]
     ResourceExhausted {
-        /// What is full.
+        /// What is full, for programs.
+        cause: Cause,
+        /// What is full, for people.
         reason: String,
         /// When to retry, in milliseconds.
         retry_after_ms: u64,
@@ -178,6 +194,39 @@ impl Error {
             truncated.push('…');
         }
         Self::InvalidArgument { field: field.into(), value: truncated, rule: rule.into() }
+    }
+
+    /// Creates an [`Error::AlreadyExists`] for anything but a document.
+    pub fn already_exists(kind: &'static str, name: impl Into<String>) -> Self {
+        Self::AlreadyExists { kind, name: name.into(), duplicate: None }
+    }
+
+    /// Creates an [`Error::Unavailable`] that names no leader.
+    pub fn unavailable(cause: Cause, reason: impl Into<String>) -> Self {
+        Self::Unavailable { cause, reason: reason.into(), leader: None }
+    }
+
+    /// The error for a call to a node that is shutting down.
+    pub fn stopping() -> Self {
+        Self::unavailable(Cause::Stopping, "the node is stopping")
+    }
+
+    /// Why the call failed, beyond what the variant says.
+    pub fn cause(&self) -> Cause {
+        match self {
+            Self::Unavailable { cause, .. }
+            | Self::DeadlineExceeded { cause, .. }
+            | Self::ResourceExhausted { cause, .. } => *cause,
+            _ => Cause::Other,
+        }
+    }
+
+    /// The collection, fields and values, if a document was refused because its id or a unique value is taken.
+    pub fn duplicate(&self) -> Option<Duplicate> {
+        match self {
+            Self::AlreadyExists { duplicate, .. } => duplicate.as_deref().cloned(),
+            _ => None,
+        }
     }
 
     /// Whether the same call may succeed if it is retried unchanged. A write without a session is safe to retry only if
@@ -331,6 +380,3 @@ impl fmt::Display for Fault {
 }
 
 impl std::error::Error for Fault {}
-
-#[doc(hidden)] // Released name.
-pub use self::{is_corruption as says_damage, is_disk_full as says_full};

@@ -153,14 +153,15 @@ impl Shared {
         if self.stopping.load(Ordering::Acquire) { Err(Error::stopping()) } else { Ok(()) }
     }
 
-    async fn propose(&self, proposal: Proposal, deadline: Instant) -> Result<Outcome> {
+    async fn propose(self: &Arc<Self>, proposal: Proposal, deadline: Instant) -> Result<Outcome> {
         self.check_disk_space(&proposal)?;
         self.submit(&proposal, None, None, None, deadline).await.map(|receipt| receipt.outcome)
     }
 
-    /// Hands a proposal to the proposer, even if the disks are short of space.
+    /// Hands a proposal to the proposer, even if the disks are short of space. Every proposal passes through here, except
+    /// that of the floor, which precedes them.
     async fn submit(
-        &self,
+        self: &Arc<Self>,
         proposal: &Proposal,
         result: Option<&CallResult>,
         term: Option<u64>,
@@ -168,17 +169,25 @@ impl Shared {
         deadline: Instant,
     ) -> Result<Receipt> {
         self.check_state()?;
-        let proposer = self.proposer.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
+        if !self.membership.knows_floor() {
+            Node { shared: Arc::clone(self) }.reach_floor(deadline).await?;
+        }
+        let proposer = self.proposer()?;
         let span = monitor::spans::start("propose");
-        let proposed = proposer.ok_or_else(Error::stopping)?.propose(proposal, result, term, hold, deadline).await;
+        let proposed = proposer.propose(proposal, result, term, hold, deadline).await;
         if let Some(span) = span {
             self.trace_proposal(&span, &proposed);
         }
         proposed
     }
 
+    /// Errors: `Unavailable` if the node is stopping.
+    fn proposer(&self) -> Result<Proposer> {
+        self.proposer.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone().ok_or_else(Error::stopping)
+    }
+
     /// Proposes an action on behalf of the node itself.
-    async fn propose_own(&self, action: Action) -> Result<Outcome> {
+    async fn propose_own(self: &Arc<Self>, action: Action) -> Result<Outcome> {
         let guards = self.with_security_guard(Guards::default());
         let proposal = Proposal { principal: NODE_PRINCIPAL.into(), call: None, guards, action };
         self.propose(proposal, Instant::now() + INTERNAL_TIMEOUT).await

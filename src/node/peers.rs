@@ -11,7 +11,7 @@ use meshstore_api::{
 };
 use meshstore_platform::{Environment, net};
 use meshstore_raft::{
-    consensus::Consensus,
+    consensus::Leadership,
     monitor::{freshness::Freshness, space::Space},
     network::Peers,
     peer::{
@@ -21,10 +21,10 @@ use meshstore_raft::{
     state_machine::{Machine, snapshot::Receiver},
     types::{Member, NodeId},
 };
-use tokio::{sync::watch, task::JoinHandle};
+use tokio::{sync::watch, task::JoinHandle, time::Instant};
 use tonic::{service::Routes, transport::Server};
 
-use crate::{Node, Shared, identity::Directory, lifecycle::fault::Faults, read::read_index::ReadIndex};
+use crate::{INTERNAL_TIMEOUT, Node, Shared, identity::Directory, lifecycle::fault::Faults};
 
 /// A silent peer connection is probed this often.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
@@ -157,16 +157,17 @@ impl NodeInfo for RunningNodeInfo {
 }
 
 /// Serves followers' ReadIndex calls on the leader. They share rounds with the leader's own reads.
-struct LeaderReads {
-    consensus: Consensus,
-    read_index: ReadIndex,
-}
+struct LeaderReads(Node);
 
 impl ReadIndexSource for LeaderReads {
     fn read_index(&self) -> BoxFuture<'_, ApiResult<u64, Error>> {
         Box::pin(async move {
-            match self.consensus.leadership() {
-                meshstore_raft::consensus::Leadership::Me { .. } => self.read_index.get().await,
+            let Self(node) = self;
+            match node.leadership() {
+                Leadership::Me { .. } => {
+                    node.reach_floor(Instant::now() + INTERNAL_TIMEOUT).await?;
+                    node.shared.read_index.get().await
+                }
                 _ => Err(Error::unavailable(Cause::NotLeader, "this node is not the leader")),
             }
         })
@@ -280,7 +281,7 @@ pub(crate) fn running_service(
         standing: Arc::clone(&node_info),
         directory: Arc::clone(&shared.directory) as _,
         snapshots: Arc::new(OwnSnapshots(shared.machine.clone())),
-        reads: Arc::new(LeaderReads { consensus: shared.consensus.clone(), read_index: shared.read_index.clone() }),
+        reads: Arc::new(LeaderReads(node.clone())),
         freshness: Arc::clone(peers.freshness()),
         space: Arc::clone(peers.space()),
         admission: Arc::new(node.clone()),

@@ -46,7 +46,7 @@ impl Node {
         loop {
             // Read before the view is opened, so that the view shows every change up to here.
             let applied = progress.borrow_and_update().position;
-            if self.leads() == Some(applied.term) {
+            if self.leads() == Some(applied.term) && self.has_floor() {
                 match self.view(None, None).and_then(|view| decide(&view)) {
                     Ok(None) => {}
                     Ok(Some((compares, transaction))) => {
@@ -101,7 +101,7 @@ impl Node {
         let mut leader_term = None;
         loop {
             let applied_term = self.shared.machine.progress().borrow().position.term;
-            let leads = self.leads().filter(|term| *term == applied_term);
+            let leads = self.leads().filter(|term| *term == applied_term && self.has_floor());
             if leads != leader_term {
                 sweep.begin_anew();
                 leader_term = leads;

@@ -375,6 +375,7 @@ fn start_jobs(node: &Node, config: &Config) {
     tasks.push(tokio::spawn(disk_space::enforce_on_leader(Arc::clone(shared))));
     let nodes = addresses(config).into_iter().filter(|(id, _)| *id != shared.node_id).map(|(_, address)| address.peer);
     let peer_addresses = nodes.chain(join_addresses(config)).collect();
+    tasks.push(tokio::spawn(members::reach_floor_when_leading(node.clone())));
     tasks.push(tokio::spawn(members::track_members(node.clone())));
     tasks.push(tokio::spawn(members::run_reconciler(node.clone())));
     tasks.push(tokio::spawn(members::poll_members(node.clone())));

@@ -18,6 +18,7 @@
 
 use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use meshstore_api::{
     error::{Cause, Error, Fault, Result},
@@ -49,6 +50,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 struct LevelRecord {
     /// The version of the binary of the leader that wrote this.
     by_version: String,
+}
+
+/// The value of a level's record.
+pub(super) fn level_record() -> Bytes {
+    codec::encode(Kind::FeatureLevel, &LevelRecord { by_version: env!("CARGO_PKG_VERSION").into() })
 }
 
 fn level_records(view: &View) -> Result<Vec<(Key, Record)>> {
@@ -158,13 +164,11 @@ impl Node {
     ///
     /// Errors: `Refused` with the members that do not support it; `Unavailable` while a member's level is unknown.
     pub async fn require(&self, level: u32, deadline: Instant) -> Result<()> {
-        let cached_level = &self.shared.membership.level;
-        if cached_level.load(Ordering::Relaxed) >= level {
+        if self.has_reached(level) {
             return Ok(());
         }
-        let reached = self.feature_level()?;
-        cached_level.fetch_max(reached, Ordering::Relaxed);
-        if reached >= level {
+        self.reach_floor(deadline).await?;
+        if self.has_reached(level) {
             return Ok(());
         }
         self.check_leads()?;
@@ -186,13 +190,7 @@ impl Node {
             |id: &NodeId| others.get(id).is_some_and(|member| self.has_reported_level(member, level));
         responses.retain(|id, response| response.is_ok() || !has_reported_level(id));
         match outdated_members(level, responses.iter()) {
-            Ok(None) => {
-                // Writes of messages are guarded by the record of this very level, so it is never skipped.
-                if reached < features::ENGINES && level > features::ENGINES {
-                    self.record_level(features::ENGINES, view.revision()).await?;
-                }
-                self.record_level(level, view.revision()).await
-            }
+            Ok(None) => self.record_level(level, view.revision()).await,
             Ok(Some(older)) => Err(Error::Refused(format!(
                 "{} cannot be used until every member supports feature level {level}: {older}; upgrade it, or remove it",
                 describe_level(level)
@@ -258,9 +256,7 @@ impl Node {
                 relation: Relation::LessOrEqual,
                 to: since,
             };
-            let reached = LevelRecord { by_version: env!("CARGO_PKG_VERSION").into() };
-            let value = codec::encode(Kind::FeatureLevel, &reached);
-            if self.put_if(unchanged, features::key(level), value, NODE_PRINCIPAL.into()).await?.is_none() {
+            if self.put_if(unchanged, features::key(level), level_record(), NODE_PRINCIPAL.into()).await?.is_none() {
                 let reason = "the members of the cluster have just changed";
                 return Err(Error::unavailable(Cause::Other, reason));
             }

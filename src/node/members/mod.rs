@@ -4,8 +4,8 @@
 //! node's target state ([`record`]). It is written first. So an id is never used twice, and any leader can finish what
 //! another leader has begun ([`reconcile`]). [`rules`] says what may be changed, as pure functions; [`change`] handles
 //! operators' requests, [`admit`] admits new nodes, [`moved`] records the addresses of nodes that have moved, [`list`]
-//! lists the members, [`features`] knows which records all of them can read, and [`poll`] polls them periodically. One
-//! change is made at a time.
+//! lists the members, [`features`] and [`floor`] know which records all of them can read, and [`poll`] polls them
+//! periodically. One change is made at a time.
 //!
 //! *Why this is not a layer*: a layer turns a call into one transaction. A change of the membership is a transaction, calls
 //! to other nodes, and Raft configuration entries.
@@ -17,6 +17,7 @@ mod admit;
 mod announce;
 mod change;
 mod features;
+mod floor;
 mod list;
 mod moved;
 mod poll;
@@ -27,7 +28,10 @@ mod rules;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, atomic::AtomicU32},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU32, Ordering},
+    },
     time::Duration,
 };
 
@@ -35,6 +39,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 pub use change::{ChangeContext, NewAddresses};
 pub(super) use features::{check_known_features, supported_level};
+pub(super) use floor::reach_floor_when_leading;
 use futures_util::future::join_all;
 pub use list::{ListedMember, MemberList, RemovedMember};
 use meshstore_api::{
@@ -82,11 +87,18 @@ pub(crate) struct Membership {
     removed: ArcSwap<BTreeMap<NodeId, u128>>,
     /// A feature level that is known to be reached; there may be a higher one. Levels never decrease.
     level: AtomicU32,
+    /// Whether the records of the [`floor`] were seen in the state here.
+    has_floor: AtomicBool,
     /// When each other member last responded to a poll, by the monotonic clock.
     last_contact: std::sync::Mutex<BTreeMap<NodeId, Duration>>,
 }
 
 impl Membership {
+    /// Whether the [`floor`] is known to be reached, without a look at the state.
+    pub(crate) fn knows_floor(&self) -> bool {
+        self.has_floor.load(Ordering::Acquire)
+    }
+
     /// The directory ids of the removed nodes.
     pub(crate) fn removed(&self) -> Arc<BTreeMap<NodeId, u128>> {
         self.removed.load_full()

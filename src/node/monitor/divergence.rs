@@ -89,7 +89,7 @@ pub(crate) async fn compare(shared: Arc<Shared>) {
     }
 }
 
-async fn compare_at(shared: &Shared, index: u64) {
+async fn compare_at(shared: &Arc<Shared>, index: u64) {
     let mut member_hashes: BTreeMap<NodeId, u128> = BTreeMap::new();
     loop {
         let Ok(status) = shared.consensus.status() else { return };
@@ -151,7 +151,7 @@ fn describe(node: NodeId, Diverged { index, own, agreed }: &Diverged) -> String 
 }
 
 impl Shared {
-    async fn publish_agreed_hash(&self, check: Check, member_hashes: &BTreeMap<NodeId, u128>) {
+    async fn publish_agreed_hash(self: &Arc<Self>, check: Check, member_hashes: &BTreeMap<NodeId, u128>) {
         let agreeing: Vec<NodeId> =
             member_hashes.iter().filter(|(_, hash)| **hash == check.hash).map(|(id, _)| *id).collect();
         *self.divergence.agreeing.lock().unwrap_or_else(PoisonError::into_inner) = agreeing;

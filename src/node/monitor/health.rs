@@ -146,6 +146,9 @@ impl Node {
         // Sampled before either check can return, so that its timers miss nothing.
         let stalls = self.stalls();
         vitals.check(self.shared.elections)?;
+        if vitals.leader == Leader::Me && !self.has_floor() {
+            return Err("this node has only just become leader".into());
+        }
         stalls.commit.map_or(Ok(vitals), Err)
     }
 

@@ -56,6 +56,9 @@ impl Node {
                 let index = tokio::time::timeout_at(deadline.at, shared.read_index.get()).await;
                 let index = index.map_err(|_| deadline.exceeded("a quorum to confirm the leader"))??;
                 self.wait_until_applied(|progress| progress.position.index >= index, deadline).await?;
+                if self.leads().is_some() {
+                    self.reach_floor(deadline.at).await?;
+                }
                 0
             }
             ReadMode::AtLeast(min_revision) => {

@@ -95,6 +95,11 @@ pub const MAIL: u32 = 24;
 pub const SERVICES: u32 = 25;
 /// Guards on ranges of indexes.
 pub const INDEX_RANGES: u32 = 26;
+/// Every message is stored with a queue entry. A leader of the previous release does so only if this very record exists, so the
+/// floor includes it: otherwise messages that are stored after a rollback would never be delivered.
+pub const QUEUES: u32 = 18;
+/// The level that every member supports, and that a leader reaches before it accepts any other write.
+pub const FLOOR: u32 = 26;
 /// The highest level that this binary supports.
 pub const LEVEL: u32 = INDEX_RANGES;
 
@@ -106,6 +111,11 @@ pub fn describe_level(level: u32) -> &'static str {
 /// The key of the record for a level.
 pub fn key(level: u32) -> Key {
     SCOPE.key(&level.to_be_bytes())
+}
+
+/// The key of the marker that every stored message has a queue entry.
+pub fn queues_complete_key() -> Key {
+    ScopeId::new(keyspace::QUEUE_BACKFILL, keyspace::NO_SCOPE).key(b"done")
 }
 
 /// The first key after the records of all levels.

@@ -24,7 +24,7 @@ use crate::{
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::QUEUE_BACKFILL, keyspace::NO_SCOPE);
 const NEXT: &[u8] = b"next";
-const DONE: &[u8] = b"done";
+
 /// Max messages that a step examines.
 const STEP_MESSAGES: usize = 1_024;
 /// How many messages are read at once.
@@ -32,19 +32,19 @@ const READ_BATCH: usize = 32;
 
 /// Whether every message has a queue entry.
 pub fn is_done(view: &View) -> Result<bool> {
-    Ok(view.record(&SCOPE.key(DONE))?.is_some())
+    Ok(view.record(&features::queues_complete_key())?.is_some())
 }
 
 /// The next backfill step; `None` if the backfill is done, or cannot begin yet.
 pub fn step(view: &View) -> Result<Option<Write>> {
     // Until the record of this level is applied, the log may hold more messages without an entry.
-    if is_done(view)? || view.record(&features::key(features::ENGINES))?.is_none() {
+    if is_done(view)? || view.record(&features::key(features::QUEUES))?.is_none() {
         return Ok(None);
     }
     let next_key = SCOPE.key(NEXT);
     let saved = view.record(&next_key)?;
     let mut guards = vec![Compare::written_at(next_key.clone(), saved.as_ref().map_or(0, |saved| saved.mod_revision))];
-    guards.push(Compare::Exists { key: SCOPE.key(DONE), exists: false });
+    guards.push(Compare::Exists { key: features::queues_complete_key(), exists: false });
     let mut next = saved.map(|saved| saved.value.to_vec()).unwrap_or_default();
     let mut operations = Vec::new();
     let mut examined = 0;
@@ -65,7 +65,7 @@ pub fn step(view: &View) -> Result<Option<Write>> {
             }
         }
         if is_last {
-            operations.push(Operation::Put { key: SCOPE.key(DONE), put: Put::value(Bytes::new()) });
+            operations.push(Operation::Put { key: features::queues_complete_key(), put: Put::value(Bytes::new()) });
             operations.push(Operation::Delete { key: next_key });
             return Ok(Some(Write::guarded(guards, operations)));
         }

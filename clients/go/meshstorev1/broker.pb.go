@@ -629,7 +629,6 @@ type RequestCollectionRequest struct {
 	// unchanged.
 	SchemaJson *string `protobuf:"bytes,9,opt,name=schema_json,json=schemaJson,proto3,oneof" json:"schema_json,omitempty"`
 	// The fields of `settings` to change, such as `max_bytes`; the others keep their stored values. Empty: all of them.
-	// Nodes of 0.1.1 and earlier ignore the mask, so send the current values in the other fields.
 	UpdateMask []string `protobuf:"bytes,10,rep,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 }
 

@@ -199,8 +199,8 @@ type ClusterClient interface {
 	// Transfers leadership to another voter. Does nothing if that node is already the leader. FAILED_PRECONDITION if the node does
 	// not respond, is a learner, or lags too far behind.
 	TransferLeadership(ctx context.Context, in *TransferLeadershipRequest, opts ...grpc.CallOption) (*MemberResponse, error)
-	// Raises the feature level to the highest that the leader supports. Older releases cannot run the cluster afterwards.
-	// FAILED_PRECONDITION if a member runs an older release. Does nothing if the cluster is already at that level.
+	// Raises the feature level to the highest that the leader supports. A binary without that level cannot run the cluster afterwards.
+	// FAILED_PRECONDITION if a member does not support it. Does nothing if the cluster is already at that level.
 	FinishUpgrade(ctx context.Context, in *FinishUpgradeRequest, opts ...grpc.CallOption) (*MemberResponse, error)
 	// Reports on the clock, disk, limits and settings of this node, and measures its round-trip times to the other members. It needs
 	// no leader, and is never forwarded.
@@ -366,8 +366,8 @@ type ClusterServer interface {
 	// Transfers leadership to another voter. Does nothing if that node is already the leader. FAILED_PRECONDITION if the node does
 	// not respond, is a learner, or lags too far behind.
 	TransferLeadership(context.Context, *TransferLeadershipRequest) (*MemberResponse, error)
-	// Raises the feature level to the highest that the leader supports. Older releases cannot run the cluster afterwards.
-	// FAILED_PRECONDITION if a member runs an older release. Does nothing if the cluster is already at that level.
+	// Raises the feature level to the highest that the leader supports. A binary without that level cannot run the cluster afterwards.
+	// FAILED_PRECONDITION if a member does not support it. Does nothing if the cluster is already at that level.
 	FinishUpgrade(context.Context, *FinishUpgradeRequest) (*MemberResponse, error)
 	// Reports on the clock, disk, limits and settings of this node, and measures its round-trip times to the other members. It needs
 	// no leader, and is never forwarded.

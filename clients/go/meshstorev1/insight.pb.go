@@ -740,7 +740,6 @@ type SetDocumentRetentionRequest struct {
 	Collection string             `protobuf:"bytes,3,opt,name=collection,proto3" json:"collection,omitempty"`
 	Retention  *DocumentRetention `protobuf:"bytes,4,opt,name=retention,proto3" json:"retention,omitempty"`
 	// The fields of `retention` to change, such as `after_ms`; the others keep their stored values. Empty: all of them.
-	// Nodes of 0.1.1 and earlier ignore the mask, so send the current values in the other fields.
 	UpdateMask []string `protobuf:"bytes,5,rep,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 }
 

@@ -105,7 +105,6 @@ type PutRoleRequest struct {
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	Role    *Role    `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
 	// The fields of `role` to change, such as `rules`; the others keep their stored values. Empty: all of them.
-	// Nodes of 0.1.1 and earlier ignore the mask, so send the current values in the other fields.
 	UpdateMask []string `protobuf:"bytes,3,rep,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 }
 
@@ -772,7 +771,6 @@ type PutQuotaRequest struct {
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	Quota   *Quota   `protobuf:"bytes,2,opt,name=quota,proto3" json:"quota,omitempty"`
 	// The fields of `quota` to change, such as `max_bytes`; the others keep their stored values. Empty: all of them.
-	// Nodes of 0.1.1 and earlier ignore the mask, so send the current values in the other fields.
 	UpdateMask []string `protobuf:"bytes,3,rep,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 }
 

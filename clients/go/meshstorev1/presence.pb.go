@@ -25,7 +25,7 @@ const (
 type NodeHealth_State int32
 
 const (
-	// The node is absent, and the cluster was upgraded from a release that did not record why. That ends at feature level 25.
+	// Never sent.
 	NodeHealth_UNSPECIFIED NodeHealth_State = 0
 	NodeHealth_PRESENT     NodeHealth_State = 1
 	// Its lease was revoked.

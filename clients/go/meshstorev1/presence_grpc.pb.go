@@ -22,7 +22,7 @@ type PresenceClient interface {
 	Join(ctx context.Context, in *JoinPresenceRequest, opts ...grpc.CallOption) (*JoinPresenceResponse, error)
 	// Like Join, but with links and services, for a process that rejoins whenever it loses its presence. It never replaces a
 	// successor: FAILED_PRECONDITION with the reason FENCED if another process has joined since `previous_token`, or, if there is no
-	// such token, if the present process started more than 2 seconds after this one. It raises the cluster to feature level 25.
+	// such token, if the present process started more than 2 seconds after this one.
 	StartEngine(ctx context.Context, in *StartEngineRequest, opts ...grpc.CallOption) (*JoinPresenceResponse, error)
 	// Replaces the services of a node. They end with its presence. FENCED as for ReportLinks. FAILED_PRECONDITION unless the node has
 	// joined with StartEngine.
@@ -32,9 +32,9 @@ type PresenceClient interface {
 	// A report that differs little from the stored one is not stored, so that it costs no write and wakes no watcher: `up` is the
 	// same, the latency differs by at most a tenth of the stored one or by at most 100 microseconds, and the loss by at most 0.01.
 	//
-	// A link with a loss of 1 is stored as down. From feature level 25 on, a link that flaps is *damped*: each change to down adds 1
-	// to its penalty, which halves every 15 seconds and is at most 8. Above 4 the link stays down, until the penalty has fallen to 2.
-	// The store then applies the last report.
+	// A link with a loss of 1 is stored as down. A link that flaps is *damped*: each change to down adds 1 to its penalty, which
+	// halves every 15 seconds and is at most 8. Above 4 the link stays down, until the penalty has fallen to 2. The store then applies
+	// the last report.
 	//
 	// FAILED_PRECONDITION with the reason FENCED if the node is not present with `token`. NOT_FOUND if there is no such node, if
 	// none of the peers is a node of its mesh, or, without a token, if the node is not present.
@@ -186,7 +186,7 @@ type PresenceServer interface {
 	Join(context.Context, *JoinPresenceRequest) (*JoinPresenceResponse, error)
 	// Like Join, but with links and services, for a process that rejoins whenever it loses its presence. It never replaces a
 	// successor: FAILED_PRECONDITION with the reason FENCED if another process has joined since `previous_token`, or, if there is no
-	// such token, if the present process started more than 2 seconds after this one. It raises the cluster to feature level 25.
+	// such token, if the present process started more than 2 seconds after this one.
 	StartEngine(context.Context, *StartEngineRequest) (*JoinPresenceResponse, error)
 	// Replaces the services of a node. They end with its presence. FENCED as for ReportLinks. FAILED_PRECONDITION unless the node has
 	// joined with StartEngine.
@@ -196,9 +196,9 @@ type PresenceServer interface {
 	// A report that differs little from the stored one is not stored, so that it costs no write and wakes no watcher: `up` is the
 	// same, the latency differs by at most a tenth of the stored one or by at most 100 microseconds, and the loss by at most 0.01.
 	//
-	// A link with a loss of 1 is stored as down. From feature level 25 on, a link that flaps is *damped*: each change to down adds 1
-	// to its penalty, which halves every 15 seconds and is at most 8. Above 4 the link stays down, until the penalty has fallen to 2.
-	// The store then applies the last report.
+	// A link with a loss of 1 is stored as down. A link that flaps is *damped*: each change to down adds 1 to its penalty, which
+	// halves every 15 seconds and is at most 8. Above 4 the link stays down, until the penalty has fallen to 2. The store then applies
+	// the last report.
 	//
 	// FAILED_PRECONDITION with the reason FENCED if the node is not present with `token`. NOT_FOUND if there is no such node, if
 	// none of the peers is a node of its mesh, or, without a token, if the node is not present.

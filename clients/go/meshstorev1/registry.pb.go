@@ -475,7 +475,6 @@ type ConfigureRegistryRequest struct {
 	// `{"defaults": {"compatibility": "backward"}}`. Defaults also apply to existing contracts that have no settings of their own.
 	SettingsJson string `protobuf:"bytes,3,opt,name=settings_json,json=settingsJson,proto3" json:"settings_json,omitempty"`
 	// The settings of the registry to change, such as `unique_names`; the others keep their stored values. Empty: all of them.
-	// Nodes of 0.1.1 and earlier ignore the mask, so send the current values of the other settings.
 	UpdateMask []string `protobuf:"bytes,4,rep,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 }
 

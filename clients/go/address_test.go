@@ -1,7 +1,6 @@
 package meshstore_test
 
 import (
-	"context"
 	"testing"
 	"time"
 
@@ -82,35 +81,4 @@ func TestTheSubscriptionOfAnEngineEndsWithItsPresence(t *testing.T) {
 	Check(t, engine.Close())
 	left := Must(client.Mailbox(engine.Address()).Subscriptions(ctx))(t)
 	Equal(t, []any{len(left), left[0].Subject}, []any{1, "orders"})
-}
-
-func TestAnEngineWorksWithoutTheNewerCalls(t *testing.T) {
-	cluster, observer := single(t)
-	ctx := Context(t)
-	square(t, observer)
-	config := cluster.Config()
-	config.DisableStreaming = true
-	proxy := NewProxy(t, HideCalls(t, cluster.Address(1), "Mailbox/Commit", "Mailbox/Consume", "Mailbox/Release"))
-	config.Endpoints = []string{proxy.Address}
-	client := Connect(t, config).At(proxy.Address)
-	engine := join(t, client, "a")
-
-	Must(engine.Send(ctx, "a", []byte("1")))(t)
-	Check(t, Must(engine.Receive(ctx))(t).Forward(ctx, "b"))
-	Must(client.Apply(ctx, engine.SendOp("b", []byte("2"))))(t)
-	Equal(t, contentsOf(Must(observer.Mailbox("b").TryReceive(ctx, 10))(t)), []string{"1", "2"})
-	Fails(t, ErrorOf(Must(engine.Mailbox().Consumer(0))(t).Receive(ctx)), meshstore.ErrUnavailable, "older meshstore")
-
-	// A later call takes over the claims that the node cannot release.
-	Must(observer.Send(ctx, to("a", "3")))(t)
-	proxy.LoseAnswers()
-	receiving, cancel := context.WithCancel(ctx)
-	defer cancel()
-	result := make(chan error)
-	go func() { result <- ErrorOf(engine.Receive(receiving)) }()
-	Eventually(t, "the message is claimed", func() bool { return Must(observer.Mailbox("a").Status(ctx))(t).Claimed == 1 })
-	cancel()
-	Fails(t, Next(t, result), context.Canceled)
-	proxy.Heal()
-	Eventually(t, "the message is received", func() bool { return len(Must(engine.Mailbox().TryReceive(ctx, 1))(t)) == 1 })
 }

@@ -209,7 +209,8 @@ func (c *call) choose() *endpoint {
 
 // isLocal reports whether an error is specific to one node, so that an immediate retry on another may succeed.
 func isLocal(err *Error) bool {
-	return err.Kind == ErrTooStale || err.Kind == ErrViewTooOld || err.Kind == ErrNoLongerCovered || err.aboutAddress()
+	return err.Kind == ErrTooStale || err.Kind == ErrViewTooOld || err.Kind == ErrNoLongerCovered || err.aboutAddress() ||
+		err.Cause == CauseUnknownCall
 }
 
 func (c *call) failureAt(endpoint *endpoint) *failure {
@@ -238,7 +239,7 @@ func (c *call) record(err *Error) {
 	if failed.last == nil || c.ctx.Err() == nil {
 		failed.last = err
 	}
-	if c.caller.Err() == context.Canceled || c.method.waits && c.ctx.Err() != nil || c.fallsBackAfter(err) {
+	if c.caller.Err() == context.Canceled || c.method.waits && c.ctx.Err() != nil {
 		return
 	}
 
@@ -258,21 +259,14 @@ func (c *call) record(err *Error) {
 	}
 }
 
-// fallsBackAfter reports whether the call ends with this error, so that its caller can fall back to an older RPC.
-func (c *call) fallsBackAfter(err *Error) bool {
-	return c.client.hasFallback && !c.mayHaveApplied && isUnknownCall(err)
-}
-
 // waitToRetry waits until the next attempt is due. It returns the final error of the call if it must not be retried.
 func (c *call) waitToRetry(err *Error) *Error {
 	wait := backoff(c.attempts)
 	switch {
 	case c.client.interruption(c.ctx) != nil && err.status == nil:
 		return c.interrupted()
-	case c.fallsBackAfter(err):
-		return c.finalError(err)
-	case c.mayHaveApplied && c.repeatable && isUnknownCall(err):
-		// Only a newer node can report the outcome of the earlier attempt.
+	case c.mayHaveApplied && c.repeatable && err.Cause == CauseUnknownCall:
+		// Only a node that knows the call can report the outcome of the earlier attempt.
 	case c.mayGetNewCredentials(err):
 		if deadline, _ := c.ctx.Deadline(); wait > time.Until(deadline) {
 			return c.finalError(err)

@@ -44,8 +44,6 @@ type Client struct {
 	transaction *Tx
 	// mesh is the mesh of the engine that the client belongs to, if any. Receiver names are resolved within that mesh.
 	mesh string
-	// hasFallback makes a call fail immediately if a node does not implement it, instead of retrying until a newer node responds.
-	hasFallback bool
 	// invalid is the validation error of a setting, if any.
 	invalid error
 }
@@ -178,13 +176,6 @@ func (c *Client) WhoAmI(ctx context.Context) (*pb.WhoAmIResponse, error) {
 // plain returns a client with the settings of the Config, for calls that the client makes on its own behalf.
 func (c *Client) plain() *Client {
 	return &Client{shared: c.shared, deadline: c.config.Deadline}
-}
-
-// withFallback returns a client with this value of hasFallback. Its caller checks errors with isUnknownCall.
-func (c *Client) withFallback(hasFallback bool) *Client {
-	changed := *c
-	changed.hasFallback = hasFallback
-	return &changed
 }
 
 func (c *Client) withoutFence() *Client {

@@ -80,7 +80,7 @@ func (c *cluster) connect(ctx context.Context) error {
 	}
 	limited, cancel := context.WithTimeout(ctx, c.config.Deadline)
 	defer cancel()
-	reason := "no answer"
+	reason, cause := "no answer", CauseUnreachable
 	for failures := 1; ; failures++ {
 		began := time.Now()
 		err := c.discover(limited)
@@ -91,7 +91,7 @@ func (c *cluster) connect(ctx context.Context) error {
 			return err
 		}
 		if limited.Err() == nil {
-			reason = err.Message
+			reason, cause = err.Message, err.Cause
 		}
 		if !sleep(limited, backoff(failures)) {
 			break
@@ -99,10 +99,12 @@ func (c *cluster) connect(ctx context.Context) error {
 	}
 	kind := ErrUnavailable
 	if ctx.Err() != nil {
-		kind = ctx.Err()
+		kind, cause = ctx.Err(), ""
 	}
-	return errorf(kind, "no node of %s can be reached; check that they run, and that these are their client addresses (%s)",
+	err := errorf(kind, "no node of %s can be reached; check that they run, and that these are their client addresses (%s)",
 		strings.Join(c.config.Endpoints, ","), reason)
+	err.Cause = cause
+	return err
 }
 
 // discover probes all endpoints until one responds. The remaining probes continue in the background.
@@ -113,7 +115,7 @@ func (c *cluster) discover(ctx context.Context) *Error {
 		go func(asked *endpoint) {
 			_, err := c.probe(ctx, asked, 0)
 			if err != nil {
-				err = &Error{Kind: err.Kind, Field: err.Field, Message: asked.address + ": " + err.Message}
+				err = &Error{Kind: err.Kind, Cause: err.Cause, Field: err.Field, Message: asked.address + ": " + err.Message}
 			}
 			results <- err
 		}(asked)
@@ -208,7 +210,7 @@ func (c *cluster) askStatus(asked *endpoint) (*pb.StatusResponse, *Error) {
 		return nil, err
 	}
 	defer asked.release(connection)
-	stream, err := openUnary(ctx, connection.ClientConn, "/meshstore.v1.Cluster/Status", nil)
+	stream, err := openUnary(ctx, connection, "/meshstore.v1.Cluster/Status", nil)
 	if err != nil {
 		return nil, err
 	}

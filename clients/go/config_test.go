@@ -2,9 +2,12 @@ package meshstore_test
 
 import (
 	"context"
+	"net"
 	"strings"
 	"testing"
 	"time"
+
+	"google.golang.org/grpc"
 
 	"meshstore"
 	. "meshstore/internal/testcluster"
@@ -82,7 +85,9 @@ func TestWrongSettingsAreRefusedBeforeConnecting(t *testing.T) {
 func TestConnectNamesTheNodesThatDoNotRespond(t *testing.T) {
 	t.Parallel()
 	nobody := FreeAddress(t)
-	Fails(t, ErrorOf(meshstore.Connect(Context(t), "meshstore://"+nobody+"?deadline=300ms")), meshstore.ErrUnavailable, nobody)
+	unreachable := ErrorOf(meshstore.Connect(Context(t), "meshstore://"+nobody+"?deadline=300ms"))
+	Fails(t, unreachable, meshstore.ErrUnavailable, nobody)
+	Equal(t, meshstore.CauseOf(unreachable), meshstore.CauseUnreachable)
 }
 
 func TestConfigFromEnv(t *testing.T) {
@@ -94,4 +99,19 @@ func TestConfigFromEnv(t *testing.T) {
 	t.Setenv("MESHSTORE_TOKEN_FILE", "file")
 	want.Token, want.TokenFile = "", "file"
 	Equal(t, Must(meshstore.ConfigFromEnv())(t), want)
+}
+
+func TestACallThatNoAddressKnowsFailsBeforeItsDeadline(t *testing.T) {
+	t.Parallel()
+	listener := Must(net.Listen("tcp", FreeAddress(t)))(t)
+	server := grpc.NewServer()
+	go func() { _ = server.Serve(listener) }()
+	defer server.Stop()
+	client := Must(meshstore.NewClient(meshstore.Config{Endpoints: []string{listener.Addr().String()}}))(t)
+	defer client.Close()
+
+	for _, err := range []error{ErrorOf(client.State().Get(Context(t), "k")), ErrorOf(client.Mailbox("a").Receive(Context(t)))} {
+		Fails(t, err, meshstore.ErrUnavailable)
+		Equal(t, meshstore.CauseOf(err), meshstore.CauseUnknownCall)
+	}
 }

@@ -252,7 +252,7 @@ func (c *Consumer) consume(ctx context.Context) (*pb.ConsumeResponse, error) {
 		Mailbox: m.name, Acknowledge: acknowledged, MaxMessages: uint32(call.limit), WaitMs: uint64(receiveWait.Milliseconds()),
 		ClaimMs: claim, Lease: m.lease, RequestId: call.id,
 	}
-	mailboxes := pb.NewMailboxClient(m.client.withTimeToWait(receiveWait).withFallback(true))
+	mailboxes := pb.NewMailboxClient(m.client.withTimeToWait(receiveWait))
 	var response *pb.ConsumeResponse
 	err = m.releaseOnFailure(ctx, call, func() error {
 		return retryWhileUnavailable(ctx, func() (err error) {
@@ -266,9 +266,6 @@ func (c *Consumer) consume(ctx context.Context) (*pb.ConsumeResponse, error) {
 	if err != nil {
 		// The acknowledgements may have arrived, but sending them twice is harmless.
 		c.acknowledged = append(c.acknowledged, acknowledged...)
-	}
-	if isUnknownCall(err) {
-		return nil, errorf(ErrUnavailable, "a node runs an older meshstore without prefetching; upgrade it, or use Mailbox.Receive")
 	}
 	return response, err
 }

@@ -20,9 +20,8 @@ var (
 
 // Delivery is a message that you have claimed. Its methods fail with ErrClaimLost, and change nothing, once the claim has ended.
 type Delivery struct {
+	// Message is the message as it was received. Changing its Envelope does not change what Relay and Forward pass on.
 	Message
-	// Envelope is the zero value if the message has none. Changing it does not change what Relay and Forward pass on.
-	Envelope Envelope
 	// Count is how many times the message was delivered, including this delivery.
 	Count int
 	// Arrived is when the message was stored, by the clock of the leader.
@@ -36,7 +35,7 @@ type Delivery struct {
 
 // fetchContent reads large content. It returns false if that fails, or the message was overwritten or deleted since it was claimed.
 func (d *Delivery) fetchContent(ctx context.Context) (found bool, _ error) {
-	message, found, err := d.mailbox.client.withContent(ctx, storedMessage(d.claimed.Message, d.claimed.Version))
+	message, found, err := d.mailbox.client.withContent(ctx, storedMessage(d.claimed.Message, d.claimed.Envelope, d.claimed.Version))
 	d.Content = message.Content
 	return found, err
 }
@@ -62,7 +61,7 @@ func (d *Delivery) Reply(ctx context.Context, content []byte, ops ...Op) error {
 
 func (d *Delivery) replyOp(content []byte, headers map[string]string) Op {
 	envelope := Envelope{CorrelationID: d.Envelope.CorrelationID, Headers: headers}
-	return MailOp(Mail{From: d.mailbox.name, To: d.Envelope.ReplyTo, Content: content, Envelope: envelope})
+	return SendOp(Message{From: d.mailbox.name, To: d.Envelope.ReplyTo, Content: content, Envelope: envelope})
 }
 
 // Ack deletes the message, and applies the ops in the same transaction, so that they take effect exactly once. See Mailbox.Ack.
@@ -92,8 +91,8 @@ func (d *Delivery) RelayOp(to string, options RelayOptions) Op {
 	if err := d.check(); err != nil {
 		return Op{err: err}
 	}
-	mail := Mail{From: d.mailbox.name, To: to, Envelope: Envelope{Headers: options.Headers}, Delay: options.Delay}
-	return d.forwarding(MailOp(mail))
+	message := Message{From: d.mailbox.name, To: to, Envelope: Envelope{Headers: options.Headers}, Delay: options.Delay}
+	return d.forwarding(SendOp(message))
 }
 
 // Forward is like Relay, but sends the delivery's current ID, Content and Timestamp. Changed content is limited to 1 MiB. A message
@@ -106,8 +105,7 @@ func (d *Delivery) Forward(ctx context.Context, to string, ops ...Op) error {
 }
 
 func (d *Delivery) forwardOp(to string) Op {
-	message := d.Message
-	message.From, message.To = d.mailbox.name, to
+	message := Message{ID: d.ID, From: d.mailbox.name, To: to, Content: d.Content, Timestamp: d.Timestamp}
 	if d.hasUnchangedLargeContent() {
 		message.Content = nil
 		return d.forwarding(SendOp(message))

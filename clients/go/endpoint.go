@@ -41,7 +41,7 @@ func (e *endpoint) exchange(ctx context.Context, method *method, body []byte, op
 			return nil, err
 		}
 		defer e.release(connection)
-		return unary(ctx, connection.ClientConn, method.path, body, options)
+		return unary(ctx, connection, method.path, body, options)
 	}
 	connection, err := e.share()
 	if err != nil {
@@ -54,10 +54,10 @@ func (e *endpoint) exchange(ctx context.Context, method *method, body []byte, op
 			return response, err
 		}
 	}
-	return unary(ctx, connection.ClientConn, method.path, body, options)
+	return unary(ctx, connection, method.path, body, options)
 }
 
-func unary(ctx context.Context, connection *grpc.ClientConn, path string, body []byte, options []grpc.CallOption) ([]byte, *Error) {
+func unary(ctx context.Context, connection *connection, path string, body []byte, options []grpc.CallOption) ([]byte, *Error) {
 	stream, err := openUnary(ctx, connection, path, options)
 	if err != nil {
 		return nil, err
@@ -67,11 +67,11 @@ func unary(ctx context.Context, connection *grpc.ClientConn, path string, body [
 
 // openUnary opens the stream of a unary call. It is a separate step, because only a failure here proves that the request was not
 // sent.
-func openUnary(ctx context.Context, connection *grpc.ClientConn, path string, options []grpc.CallOption) (grpc.ClientStream, *Error) {
+func openUnary(ctx context.Context, connection *connection, path string, options []grpc.CallOption) (grpc.ClientStream, *Error) {
 	options = append([]grpc.CallOption{grpc.ForceCodec(bytesCodec{})}, options...)
 	stream, err := connection.NewStream(ctx, &grpc.StreamDesc{}, path, options...)
 	if err != nil {
-		return nil, fromConnect(err)
+		return nil, connection.fromConnect(err)
 	}
 	return stream, nil
 }
@@ -104,7 +104,7 @@ func (e *endpoint) openStream(ctx context.Context, description *grpc.StreamDesc,
 	if cause != nil {
 		cancel()
 		e.release(connection)
-		return nil, fromConnect(cause)
+		return nil, connection.fromConnect(cause)
 	}
 	go func() {
 		<-stream.Context().Done()

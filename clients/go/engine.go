@@ -250,15 +250,15 @@ func (e *Engine) Receive(ctx context.Context) (*Delivery, error) { return e.mail
 
 // Send puts a message from this node into the mailbox of another; see Client.Send. If the receiver is the name of a node of
 // this mesh, that node gets it, even if another mesh has a node with the same name.
-func (e *Engine) Send(ctx context.Context, to string, content []byte) (Sent, error) {
-	sent, err := e.client.Send(ctx, Message{From: e.address, To: to, Content: content})
-	return sent, e.explain(err)
+func (e *Engine) Send(ctx context.Context, to string, content []byte) (Receipt, error) {
+	receipt, err := e.client.Send(ctx, Message{From: e.address, To: to, Content: content})
+	return receipt, e.explain(err)
 }
 
 // SendOnce is Send with a deduplication key; see Client.SendOnce.
-func (e *Engine) SendOnce(ctx context.Context, key, to string, content []byte) (Sent, error) {
-	sent, err := e.client.SendOnce(ctx, key, Message{From: e.address, To: to, Content: content})
-	return sent, e.explain(err)
+func (e *Engine) SendOnce(ctx context.Context, key, to string, content []byte) (Receipt, error) {
+	receipt, err := e.client.SendOnce(ctx, key, Message{From: e.address, To: to, Content: content})
+	return receipt, e.explain(err)
 }
 
 // SendOp is Send as a part of an acknowledgement.
@@ -266,16 +266,16 @@ func (e *Engine) SendOp(to string, content []byte) Op {
 	return e.inMesh(SendOp(Message{From: e.address, To: to, Content: content}))
 }
 
-// SendMail is Send with an envelope and delivery options; see Client.SendMail. An empty From is this node.
-func (e *Engine) SendMail(ctx context.Context, mail Mail, ops ...Op) (Receipt, error) {
-	receipt, err := e.client.SendMail(ctx, e.withSender(mail), ops...)
+// SendMail is Send with an envelope and delivery options; see Client.Send. An empty From is this node.
+func (e *Engine) SendMail(ctx context.Context, mail Message, ops ...Op) (Receipt, error) {
+	receipt, err := e.client.Send(ctx, e.withSender(mail), ops...)
 	return receipt, e.explain(err)
 }
 
 // MailOp is SendMail as a part of an acknowledgement.
-func (e *Engine) MailOp(mail Mail) Op { return e.inMesh(MailOp(e.withSender(mail))) }
+func (e *Engine) MailOp(mail Message) Op { return e.inMesh(SendOp(e.withSender(mail))) }
 
-func (e *Engine) withSender(mail Mail) Mail {
+func (e *Engine) withSender(mail Message) Mail {
 	if mail.From == "" {
 		mail.From = e.address
 	}

@@ -31,7 +31,7 @@ type Envelope struct {
 	HopLimit int
 	// Hops is how many times the message was forwarded.
 	Hops int
-	// Expires is when the message is deleted instead of delivered. Mail.TTL sets it by the cluster's clock.
+	// Expires is when the message is deleted instead of delivered. Message.TTL sets it by the cluster's clock.
 	Expires time.Time
 	// ReplyTo is the mailbox to which replies should go.
 	ReplyTo string

@@ -70,7 +70,9 @@ var (
 type Error struct {
 	// Kind is one of the Err variables, context.DeadlineExceeded or context.Canceled.
 	Kind error
-	// Message describes the error.
+	// Cause narrows down an ErrUnavailable, an ErrResourceExhausted or a context.DeadlineExceeded. It may be empty.
+	Cause Cause
+	// Message describes the error for people. Its wording may change.
 	Message string
 	// MayHaveApplied is set if the write may have been executed, or may still be.
 	MayHaveApplied bool
@@ -85,14 +87,12 @@ type Error struct {
 	leader string
 	// duplicate is what AsDuplicate returns.
 	duplicate *Duplicate
-	// unimplemented is set if the node does not know the call.
-	unimplemented bool
 	// status is the status as a node sent it; nil if the error arose in the client or in transit.
 	status *status.Status
 }
 
 func (e *Error) Error() string {
-	if e.MayHaveApplied && !strings.Contains(e.Message, "may have been applied") {
+	if e.MayHaveApplied {
 		return e.Message + "; the write may have been applied"
 	}
 	return e.Message
@@ -161,16 +161,6 @@ func (e *Error) aboutAddress() bool {
 	return e.Kind == ErrInvalidArgument && (e.Field == "endpoint" || e.Field == "ca")
 }
 
-// isUnknownCall reports whether a call had no effect because the node is too old to implement it. If such a call has a fence, the
-// node rejects the fence first.
-func isUnknownCall(err error) bool {
-	var details *Error
-	if !errors.As(err, &details) || details.MayHaveApplied {
-		return false
-	}
-	return details.unimplemented || details.Kind == ErrInvalidArgument && details.Field == "fence"
-}
-
 func errorf(kind error, format string, arguments ...any) *Error {
 	return &Error{Kind: kind, Message: fmt.Sprintf(format, arguments...)}
 }
@@ -230,7 +220,7 @@ func fromStatus(cause error) *Error {
 	for _, entry := range bytesFields(info, 3) {
 		facts[textField(entry, 1)] = textField(entry, 2)
 	}
-	err := &Error{Kind: reason.kind, Message: received.Message(), leader: facts["leader"], status: received}
+	err := &Error{Kind: reason.kind, Cause: causeFrom(facts["cause"]), Message: received.Message(), leader: facts["leader"], status: received}
 	switch err.Kind {
 	case ErrInvalidArgument:
 		err.Field = textField([]byte(textField(details["BadRequest"], 1)), 1)
@@ -244,7 +234,11 @@ func fromStatus(cause error) *Error {
 	case context.DeadlineExceeded:
 		// Assume that the write may have been applied unless the node explicitly says otherwise.
 		err.MayHaveApplied = facts["may_have_applied"] != "false"
-	case ErrUnknownOutcome, ErrUnexpected:
+	case ErrUnknownOutcome:
+		// Only the call knows whether it was a write, so the node's remark that it may have been applied is left out.
+		err.Message = "outcome unknown: " + facts["text"]
+		err.MayHaveApplied = true
+	case ErrUnexpected:
 		err.MayHaveApplied = true
 	}
 	return err
@@ -255,8 +249,8 @@ func fromTransport(received *status.Status) *Error {
 	text := received.Message()
 	switch received.Code() {
 	case codes.Unimplemented:
-		err := errorf(ErrUnavailable, "the node does not know this call: it runs an older meshstore, or is no meshstore node")
-		err.unimplemented = true
+		err := errorf(ErrUnavailable, "the node does not know this call: upgrade the nodes before the clients, or check the address")
+		err.Cause = CauseUnknownCall
 		return err
 	case codes.InvalidArgument, codes.OutOfRange:
 		return invalid("request", "%s", text)
@@ -265,34 +259,31 @@ func fromTransport(received *status.Status) *Error {
 	case codes.Unauthenticated:
 		return errorf(ErrUnauthenticated, "unauthenticated: %s", text)
 	}
-	if err := fromHandshake(text); err != nil {
+	if err := fromAlert(text); err != nil {
 		return err
 	}
 	return unknown("%s", text)
 }
 
-// fromConnect converts the error of a request that was never sent.
-func fromConnect(cause error) *Error {
+// fromConnect converts the error of a request that was never sent on this connection.
+func (c *connection) fromConnect(cause error) *Error {
+	if misconfiguration := c.misconfiguration.Load(); misconfiguration != nil {
+		copied := *misconfiguration
+		return &copied
+	}
 	text := status.Convert(cause).Message()
-	if err := fromHandshake(text); err != nil {
+	if err := fromAlert(text); err != nil {
 		return err
 	}
-	return errorf(ErrUnavailable, "%s", text)
+	err := errorf(ErrUnavailable, "%s", text)
+	err.Cause = CauseUnreachable
+	return err
 }
 
-// fromHandshake recognises TLS misconfiguration, which gRPC reports only as text. It returns nil for other errors.
-func fromHandshake(text string) *Error {
-	switch {
-	case strings.Contains(text, "x509: certificate signed by unknown authority"):
-		return invalid("ca", "the node's certificate is not signed by the given CA; give the cluster's ca.crt")
-	case strings.Contains(text, "x509: certificate is valid for"), strings.Contains(text, "x509: cannot validate certificate for"),
-		strings.Contains(text, "x509: certificate is not valid for any names"):
-		return invalid("endpoint", "call the node by a name in its certificate, or set ServerID to its SPIFFE ID (%s)", text)
-	case strings.Contains(text, wrongServerID):
-		return invalid("endpoint", "%s", strings.TrimRight(text[strings.Index(text, wrongServerID):], `"`))
-	case strings.Contains(text, "first record does not look like a TLS handshake"):
-		return invalid("endpoint", "the node does not speak TLS at this address; connect without a CA, or call its client address")
-	case strings.Contains(text, "remote error: tls: ") && strings.Contains(text, "certificate"):
+// fromAlert recognises that a node has refused the client's certificate, and returns nil for other errors. In TLS 1.3 the alert comes
+// after the handshake, and gRPC reports it only as text.
+func fromAlert(text string) *Error {
+	if strings.Contains(text, "remote error: tls: ") && strings.Contains(text, "certificate") {
 		return errorf(ErrUnauthenticated, "the node refuses the client's certificate (%s)", text)
 	}
 	return nil

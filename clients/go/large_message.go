@@ -32,7 +32,7 @@ func (c *Client) newTransfer(ctx context.Context, path string, size int) (*call,
 }
 
 // upload stores a message in chunks. It becomes visible atomically.
-func (c *Client) upload(ctx context.Context, message Message) (uint64, error) {
+func (c *Client) upload(ctx context.Context, message *pb.Message) (uint64, error) {
 	content := message.Content
 	message.Content = nil
 	if len(content) > maxMessageBytes {
@@ -41,8 +41,8 @@ func (c *Client) upload(ctx context.Context, message Message) (uint64, error) {
 	if c.transaction != nil {
 		return 0, invalid("content", "must have at most 1 MiB in a transaction, has %d bytes; store the message outside", len(content))
 	}
-	if _, err := proto.Marshal(message.proto()); err != nil {
-		return 0, invalid("message", "ID, From and To must be UTF-8")
+	if _, err := proto.Marshal(message); err != nil {
+		return 0, invalid("message", "ID, From, To and the envelope must be UTF-8")
 	}
 	call, err := c.newTransfer(ctx, "/meshstore.v1.Mesh/StoreLargeMessage", len(content))
 	if err != nil {
@@ -59,7 +59,7 @@ func (c *Client) upload(ctx context.Context, message Message) (uint64, error) {
 		}
 		defer stream.cancel()
 		sendChunks(stream, content, &pb.LargeMessageHeader{
-			Attempt: attempt, Message: message.proto(), Size: uint64(len(content)),
+			Attempt: attempt, Message: message, Size: uint64(len(content)),
 			Chunks: uint32((len(content) + chunkBytes - 1) / chunkBytes), Crc32C: &checksum,
 		})
 		cause := stream.RecvMsg(&written)

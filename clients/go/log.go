@@ -81,9 +81,6 @@ func (l Log) Delete(ctx context.Context, first, last uint64) error {
 	if first > last {
 		return nil
 	}
-	if last == 0 {
-		return l.deleteIndexZero(ctx)
-	}
 	for {
 		refusal := l.deleteRange(ctx, first, last)
 		if !errors.Is(refusal, ErrRefused) {
@@ -107,19 +104,5 @@ func (l Log) Delete(ctx context.Context, first, last uint64) error {
 func (l Log) deleteRange(ctx context.Context, first, last uint64) error {
 	request := &pb.DeleteEntriesRequest{Group: l.group, FirstIndex: first, LastIndex: &last}
 	_, err := pb.NewConsensusLogClient(l.client).DeleteEntries(ctx, request)
-	return err
-}
-
-// deleteIndexZero deletes the entries at index 0 individually, since a node of the first release would delete the whole log for a
-// last index of 0.
-func (l Log) deleteIndexZero(ctx context.Context) error {
-	entries, err := l.List(ctx, 0, 0)
-	if err != nil || len(entries) == 0 {
-		return err
-	}
-	_, err = l.client.Apply(ctx, convertAll(entries, func(entry LogEntry) Op {
-		id := &pb.RecordId_LogEntry{LogEntry: &pb.LogEntryId{Group: l.group, Term: entry.Term}}
-		return Op{change: &pb.Change{Change: &pb.Change_Delete{Delete: &pb.RecordId{Record: id}}}}
-	})...)
 	return err
 }

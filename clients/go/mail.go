@@ -2,33 +2,14 @@ package meshstore
 
 import (
 	"context"
-	"time"
-
-	"google.golang.org/protobuf/proto"
 
 	pb "meshstore/meshstorev1"
 )
 
-// Mail is a message with an envelope and delivery options.
-type Mail struct {
-	// ID, From, To and Timestamp are as in Client.Send. A publication has an Envelope.Subject instead of ID and To.
-	ID, From, To string
-	Timestamp    int64
-	// Content is at most 1 MiB.
-	Content  []byte
-	Envelope Envelope
-	// DedupKey is the deduplication key, as in Client.SendOnce. For a publication it is scoped to the sender and the subject.
-	DedupKey string
-	// Delay is how long the first delivery is delayed, at most 30 days.
-	Delay time.Duration
-	// TTL makes the message expire this long after it is sent, wherever it is by then.
-	TTL time.Duration
-	// Service, instead of To, sends an engine's message to the nearest instance of a service of its mesh. Sending fails with
-	// ErrNotFound if the service has no instance.
-	Service string
-}
+// Mail is another name for Message.
+type Mail = Message
 
-// Receipt is the result of sending a Mail.
+// Receipt is the result of sending a message.
 type Receipt struct {
 	// ID is the ID of the message; for a duplicate, the ID of the original. The copies of a publication have IDs that begin with
 	// it.
@@ -41,41 +22,58 @@ type Receipt struct {
 	Missed int
 }
 
-// SendMail sends or publishes a message, and applies the ops in the same transaction.
+// Send puts a message into the mailbox of its receiver, or publishes it, and applies the ops in the same transaction. An empty ID is
+// replaced by a new one, and a Timestamp of 0 by the milliseconds since 1970.
 //
-// Errors, after which nothing is changed: ErrFull; ErrConditionFailed; ErrAlreadyExists if the ID is that of a message between two
-// other parties.
-func (c *Client) SendMail(ctx context.Context, mail Mail, ops ...Op) (Receipt, error) {
-	sorted, err := c.sortOps(ctx, append([]Op{MailOp(mail)}, ops...))
-	if err != nil {
-		return Receipt{}, c.failedWrite(err)
+// The content is limited to 1 MiB, or to 64 MiB for a message without delivery options and ops that is not a publication.
+//
+// Errors, after which nothing is changed: ErrFull if the mailbox is full and refuses senders; ErrConditionFailed; ErrAlreadyExists if
+// the ID is that of a message between two other parties.
+func (c *Client) Send(ctx context.Context, message Message, ops ...Op) (Receipt, error) {
+	if len(message.Content) > maxValueBytes && !message.hasDeliveryOptions() && message.Envelope.Subject == "" && len(ops) == 0 {
+		return c.sendLarge(ctx, message)
 	}
-	var receipts []Receipt
-	if len(ops) == 0 && c.transaction == nil {
-		receipts, err = c.send(ctx, sorted)
-	} else {
-		receipts, err = c.commitForReceipts(ctx, sorted)
-	}
+	receipts, err := c.send(ctx, append([]Op{SendOp(message)}, ops...))
 	return convertOrFail(receipts, err, func(receipts []Receipt) Receipt { return receipts[0] })
 }
 
-// MailOp sends or publishes a message, like Client.SendMail.
-func MailOp(mail Mail) Op {
-	converted, err := mail.proto()
-	return Op{mail: converted, isMailOp: true, err: err}
+// SendMail is another name for Send.
+func (c *Client) SendMail(ctx context.Context, message Message, ops ...Op) (Receipt, error) {
+	return c.Send(ctx, message, ops...)
 }
 
-func (m Mail) proto() (*pb.Mail, error) {
-	if len(m.Content) > maxValueBytes {
-		return nil, invalid("Content", "must have at most 1 MiB, has %d bytes; only Send takes more", len(m.Content))
+// SendOnce is Send with a DedupKey that must not be empty.
+func (c *Client) SendOnce(ctx context.Context, key string, message Message) (Receipt, error) {
+	if key == "" {
+		return Receipt{}, c.failedWrite(invalid("key", "must not be empty"))
 	}
-	envelope, err := m.Envelope.proto()
+	message.DedupKey = key
+	return c.Send(ctx, message)
+}
+
+// SendAll sends up to 1,000 messages in order, all or none. Each may have 1 MiB, and all together 4 MiB.
+func (c *Client) SendAll(ctx context.Context, messages []Message) ([]Receipt, error) {
+	return c.send(ctx, convertAll(messages, SendOp))
+}
+
+// SendOp sends or publishes a message of up to 1 MiB, like Client.Send.
+func SendOp(message Message) Op {
+	mail, err := message.mail()
+	return Op{mail: mail, err: err}
+}
+
+func (m Message) mail() (*pb.Mail, error) {
+	if len(m.Content) > maxValueBytes {
+		return nil, invalid("Content", "must have at most 1 MiB, has %d bytes; send larger content by itself, to one receiver, "+
+			"without delivery options", len(m.Content))
+	}
+	message, err := m.proto()
 	if err != nil {
 		return nil, err
 	}
-	if proto.Size(envelope) == 0 {
-		envelope = nil
-	}
+	// Only the envelope of a Mail can have a subject, or add headers to a forwarded message.
+	envelope := message.Envelope
+	message.Envelope = nil
 	delay, err := toMillis("Delay", m.Delay)
 	if err != nil {
 		return nil, err
@@ -84,35 +82,32 @@ func (m Mail) proto() (*pb.Mail, error) {
 	if err != nil {
 		return nil, err
 	}
-	message := Message{ID: m.ID, From: m.From, To: m.To, Content: m.Content, Timestamp: m.Timestamp}
-	return &pb.Mail{Message: message.proto(), DedupKey: m.DedupKey, Envelope: envelope, DelayMs: delay, TtlMs: ttl, Service: m.Service}, nil
+	return &pb.Mail{Message: message, DedupKey: m.DedupKey, Envelope: envelope, DelayMs: delay, TtlMs: ttl, Service: m.Service}, nil
 }
 
-// send sends a transaction that contains only mail.
-func (c *Client) send(ctx context.Context, sorted transaction) ([]Receipt, error) {
-	if sorted.needsCommit() {
-		receipts, err := c.withFallback(sorted.isPlain()).commitForReceipts(ctx, sorted)
-		if !sorted.fallsBackAfter(err) {
-			return receipts, err
-		}
-	}
-	response, err := pb.NewMailboxClient(c).Send(ctx, &pb.SendRequest{Messages: convertAll(sorted.mail, outgoingMessage)})
+func (c *Client) sendLarge(ctx context.Context, message Message) (Receipt, error) {
+	address, err := c.addressOf(ctx, c.mesh, message.To)
 	if err != nil {
-		return nil, err
+		return Receipt{}, c.failedWrite(err)
 	}
-	if len(response.Sent) != len(sorted.mail) {
-		return nil, missingReceipts()
-	}
-	return convertAll(response.Sent, func(sent *pb.SentMessage) Receipt { return Receipt{ID: sent.Id, Duplicate: sent.Duplicate} }), nil
+	message = message.completed()
+	message.To = address
+	_, err = c.StoreMessage(ctx, message)
+	return convertOrFail(message.ID, err, func(id string) Receipt { return Receipt{ID: id} })
 }
 
-func (c *Client) commitForReceipts(ctx context.Context, sorted transaction) ([]Receipt, error) {
+// send applies the ops, and returns a receipt for each message among them.
+func (c *Client) send(ctx context.Context, ops []Op) ([]Receipt, error) {
+	sorted, err := c.sortOps(ctx, ops)
+	if err != nil {
+		return nil, c.failedWrite(err)
+	}
 	response, err := c.commit(ctx, sorted.commitRequest())
 	if err != nil {
 		return nil, err
 	}
 	if len(response.Receipts) != len(sorted.mail) {
-		return nil, missingReceipts()
+		return nil, &Error{Kind: ErrUnexpected, Message: "the response does not name every message that was sent", MayHaveApplied: true}
 	}
 	return convertAll(response.Receipts, func(receipt *pb.MailReceipt) Receipt {
 		return Receipt{ID: receipt.Id, Duplicate: receipt.Duplicate, Subscribers: int(receipt.Subscribers), Missed: int(receipt.Missed)}
@@ -125,13 +120,4 @@ func (c *Client) commit(ctx context.Context, request *pb.CommitMailRequest) (*pb
 		return nil, conditionFailed()
 	}
 	return response, err
-}
-
-func missingReceipts() error {
-	return &Error{Kind: ErrUnexpected, Message: "the answer does not name every message that was sent", MayHaveApplied: true}
-}
-
-// outgoingMessage converts mail for the Send and Ack RPCs; see transaction.isPlain.
-func outgoingMessage(mail *pb.Mail) *pb.OutgoingMessage {
-	return &pb.OutgoingMessage{Message: mail.Message, DedupKey: mail.DedupKey}
 }

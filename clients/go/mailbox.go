@@ -14,57 +14,6 @@ const (
 	maxBatch    = 1000
 )
 
-// Sent is the result of sending a message.
-type Sent struct {
-	// ID is the ID of the message; for a duplicate, the ID of the original.
-	ID string
-	// Duplicate is set if the message was not stored, because its deduplication key was used before.
-	Duplicate bool
-}
-
-// Send puts a message of up to 64 MiB into the mailbox of its receiver. An empty ID is replaced by a new one, and a Timestamp of 0
-// by the milliseconds since 1970. Errors: ErrFull if the mailbox is full and refuses senders.
-func (c *Client) Send(ctx context.Context, message Message) (Sent, error) {
-	if len(message.Content) <= maxValueBytes {
-		return c.sendOne(ctx, &pb.Mail{Message: message.proto()})
-	}
-	address, err := c.addressOf(ctx, c.mesh, message.To)
-	if err != nil {
-		return Sent{}, c.failedWrite(err)
-	}
-	message = message.completed()
-	message.To = address
-	_, err = c.StoreMessage(ctx, message)
-	return convertOrFail(message.ID, err, func(id string) Sent { return Sent{ID: id} })
-}
-
-// SendOnce sends a message of up to 1 MiB, unless its sender has used this key for this receiver within the mailbox's DedupWindow.
-// The duplicate is dropped even if the first message was consumed, or came from a process that has ended since.
-func (c *Client) SendOnce(ctx context.Context, key string, message Message) (Sent, error) {
-	if key == "" {
-		return Sent{}, invalid("key", "must not be empty")
-	}
-	return c.sendOne(ctx, &pb.Mail{Message: message.proto(), DedupKey: key})
-}
-
-// SendAll sends up to 1,000 messages in order, all or none. Each may have 1 MiB, and all together 4 MiB.
-func (c *Client) SendAll(ctx context.Context, messages []Message) ([]Sent, error) {
-	return c.sendPlain(ctx, convertAll(messages, func(message Message) *pb.Mail { return &pb.Mail{Message: message.proto()} }))
-}
-
-func (c *Client) sendOne(ctx context.Context, mail *pb.Mail) (Sent, error) {
-	sent, err := c.sendPlain(ctx, []*pb.Mail{mail})
-	return convertOrFail(sent, err, func(sent []Sent) Sent { return sent[0] })
-}
-
-func (c *Client) sendPlain(ctx context.Context, mail []*pb.Mail) ([]Sent, error) {
-	receipts, err := c.send(ctx, transaction{mail: mail, mesh: c.mesh})
-	if err != nil {
-		return nil, err
-	}
-	return convertAll(receipts, func(receipt Receipt) Sent { return Sent{receipt.ID, receipt.Duplicate} }), nil
-}
-
 // Mailbox is the queue of the messages to one receiver, in the order of their arrival. Any number of goroutines and processes may
 // consume it. Each message is claimed by one of them, and delivered again if the claim ends without an acknowledgement.
 type Mailbox struct {
@@ -73,14 +22,13 @@ type Mailbox struct {
 	claim  time.Duration
 	lease  uint64
 	// engine is the engine that owns the mailbox, if there is one.
-	engine    *Engine
-	abandoned *abandonedReceives
+	engine *Engine
 }
 
 // Mailbox returns the mailbox of a receiver. It need not be created. If the client has a lease (see WithLease), claims also end
 // with the lease.
 func (c *Client) Mailbox(name string) *Mailbox {
-	return &Mailbox{client: c, name: name, lease: c.lease, abandoned: &abandonedReceives{}}
+	return &Mailbox{client: c, name: name, lease: c.lease}
 }
 
 // WithClaim returns the mailbox with claims that last this long, from 100 ms to 12 h. 0 selects the mailbox's setting.
@@ -136,7 +84,7 @@ func (m *Mailbox) receive(ctx context.Context, limit int, wait time.Duration) ([
 	if limit < 1 || limit > maxBatch {
 		return nil, invalid("limit", "must be from 1 to %d, is %d", maxBatch, limit)
 	}
-	call := m.abandoned.takeOrNew(limit)
+	call := receiveCall{id: randomID(), limit: limit}
 	var deliveries []*Delivery
 	attempt := func() error {
 		claimed, err := m.claimNext(ctx, call, wait)
@@ -171,7 +119,7 @@ func (m *Mailbox) claimNext(ctx context.Context, call receiveCall, wait time.Dur
 func retryWhileUnavailable(ctx context.Context, call func() error) error {
 	for failures := 1; ; failures++ {
 		err := call()
-		if err == nil || ctx.Err() != nil || !asError(err).retryable() || isUnknownCall(err) {
+		if err == nil || ctx.Err() != nil || !asError(err).retryable() || CauseOf(err) == CauseUnknownCall {
 			return err
 		}
 		sleep(ctx, backoff(failures))
@@ -209,7 +157,7 @@ func (m *Mailbox) delivery(ctx context.Context, claimed *pb.Delivery) (*Delivery
 // newDelivery returns a delivery without fetching large content.
 func (m *Mailbox) newDelivery(claimed *pb.Delivery) *Delivery {
 	return &Delivery{
-		Message: messageFrom(claimed.Message), Envelope: envelopeFrom(claimed.Envelope), Count: int(claimed.DeliveryCount),
+		Message: messageFrom(claimed.Message, claimed.Envelope), Count: int(claimed.DeliveryCount),
 		Arrived: versionFrom(claimed.Version).Updated, mailbox: m, claimed: claimed, settled: &atomic.Bool{},
 	}
 }
@@ -229,30 +177,15 @@ func (m *Mailbox) Ack(ctx context.Context, deliveries []*Delivery, ops ...Op) er
 	if err != nil {
 		return err
 	}
-	if err := m.ack(ctx, claims, sorted); err != nil {
+	request := sorted.commitRequest()
+	request.Mailbox, request.Claims = m.name, claims
+	if _, err := m.client.commit(ctx, request); err != nil {
 		return m.engine.explain(err)
 	}
 	for _, delivery := range deliveries {
 		delivery.settled.Store(true)
 	}
 	return nil
-}
-
-func (m *Mailbox) ack(ctx context.Context, claims []*pb.Claim, sorted transaction) error {
-	if sorted.needsCommit() {
-		request := sorted.commitRequest()
-		request.Mailbox, request.Claims = m.name, claims
-		if _, err := m.client.withFallback(sorted.isPlain()).commit(ctx, request); !sorted.fallsBackAfter(err) {
-			return err
-		}
-	}
-	response, err := pb.NewMailboxClient(m.client).Ack(ctx, &pb.AckRequest{
-		Mailbox: m.name, Claims: claims, Send: convertAll(sorted.mail, outgoingMessage), Preconditions: sorted.conditions, Changes: sorted.changes,
-	})
-	if err == nil && !response.Succeeded {
-		return conditionFailed()
-	}
-	return err
 }
 
 // route forwards or parks the messages of an engine that are for other nodes: the claimed messages and, with includeReady, the next

@@ -20,7 +20,7 @@ type MailboxSettings struct {
 	MaxDeliveries int
 	// Claim is how long claims last. Default: 30 s.
 	Claim time.Duration
-	// DedupWindow is how long the keys of SendOnce are remembered, from 1 s to 7 days. Default: 2 minutes.
+	// DedupWindow is how long a DedupKey is remembered, from 1 s to 7 days. Default: 2 minutes.
 	DedupWindow time.Duration
 }
 
@@ -30,13 +30,6 @@ type MailboxStatus struct {
 	Depth, Ready, Claimed, Delayed, DeadLetters int
 	// OldestAge is how long ago the oldest ready or claimed message arrived.
 	OldestAge time.Duration
-	// Settings are the mailbox's own, or else the defaults for all mailboxes.
-	Settings MailboxSettings
-}
-
-// MailboxReport is the status of a mailbox, with the counts of its blocked and discarded messages.
-type MailboxReport struct {
-	MailboxStatus
 	// Blocked is how many of the Delayed messages are waiting for an earlier message with the same ordering key.
 	Blocked int
 	// Dropped counts the messages that were deleted because the mailbox had more than MaxMessages.
@@ -45,6 +38,8 @@ type MailboxReport struct {
 	Expired uint64
 	// Missed counts the publications that were not stored because the mailbox was full.
 	Missed uint64
+	// Settings are the mailbox's own, or else the defaults for all mailboxes.
+	Settings MailboxSettings
 }
 
 // DeadLetter is a message that is no longer delivered. Delete it with Client.DeleteMessage, or send it back with Redrive.
@@ -54,12 +49,6 @@ type DeadLetter struct {
 	Count int
 	// Reason is the reason given to Reject, or says that the last claim was lost.
 	Reason string
-}
-
-// DeadMail is a dead letter with its envelope.
-type DeadMail struct {
-	DeadLetter
-	Envelope Envelope
 }
 
 // Configure replaces the settings of the mailbox. The settings of the mailbox "" apply to all mailboxes that have none of their
@@ -89,24 +78,11 @@ func (m *Mailbox) Configure(ctx context.Context, settings MailboxSettings) error
 
 // Status shows how many messages the mailbox has, and its settings.
 func (m *Mailbox) Status(ctx context.Context) (MailboxStatus, error) {
-	report, err := m.Report(ctx)
-	return report.MailboxStatus, err
-}
-
-// Report is Status with the counts of blocked and discarded messages.
-func (m *Mailbox) Report(ctx context.Context) (MailboxReport, error) {
 	response, err := pb.NewMailboxClient(m.client).Show(ctx, &pb.ShowMailboxRequest{Mailbox: m.name})
 	if err != nil {
-		return MailboxReport{}, err
+		return MailboxStatus{}, err
 	}
-	discarded := response.Status.GetDiscarded()
-	return MailboxReport{
-		MailboxStatus: mailboxStatus(response.Status, response.Settings),
-		Blocked:       int(response.Status.GetBlocked()),
-		Dropped:       discarded.GetDropped(),
-		Expired:       discarded.GetExpired(),
-		Missed:        discarded.GetMissed(),
-	}, nil
+	return mailboxStatus(response.Status, response.Settings), nil
 }
 
 func mailboxStatus(status *pb.MailboxStatus, settings *pb.MailboxSettings) MailboxStatus {
@@ -117,6 +93,10 @@ func mailboxStatus(status *pb.MailboxStatus, settings *pb.MailboxSettings) Mailb
 		Delayed:     int(status.GetDelayed()),
 		DeadLetters: int(status.GetDeadLetters()),
 		OldestAge:   fromMillis(status.GetOldestAgeMs()),
+		Blocked:     int(status.GetBlocked()),
+		Dropped:     status.GetDiscarded().GetDropped(),
+		Expired:     status.GetDiscarded().GetExpired(),
+		Missed:      status.GetDiscarded().GetMissed(),
 		Settings: MailboxSettings{
 			MaxMessages:    int(settings.GetMaxMessages()),
 			RefuseWhenFull: settings.GetWhenFull() == pb.MailboxSettings_REFUSE,
@@ -130,24 +110,14 @@ func mailboxStatus(status *pb.MailboxStatus, settings *pb.MailboxSettings) Mailb
 
 // DeadLetters returns up to limit dead letters in the order of their arrival, or all if limit is 0.
 func (m *Mailbox) DeadLetters(ctx context.Context, limit int) ([]DeadLetter, error) {
-	mail, err := m.DeadMail(ctx, limit)
-	if len(mail) == 0 {
-		return nil, err
-	}
-	return convertAll(mail, func(dead DeadMail) DeadLetter { return dead.DeadLetter }), nil
-}
-
-// DeadMail is DeadLetters with their envelopes.
-func (m *Mailbox) DeadMail(ctx context.Context, limit int) ([]DeadMail, error) {
-	return collect(limit, func(page *pb.PageRequest) ([]DeadMail, string, error) {
+	return collect(limit, func(page *pb.PageRequest) ([]DeadLetter, string, error) {
 		listed, err := pb.NewMailboxClient(m.client).ListDeadLetters(ctx, &pb.ListDeadLettersRequest{Mailbox: m.name, Page: page})
-		return convertAll(listed.GetDeadLetters(), deadMailFrom), listed.GetNextCursor(), err
+		return convertAll(listed.GetDeadLetters(), deadLetterFrom), listed.GetNextCursor(), err
 	})
 }
 
-func deadMailFrom(listed *pb.DeadLetter) DeadMail {
-	letter := DeadLetter{storedMessage(listed.Message, listed.Version), int(listed.DeliveryCount), listed.Reason}
-	return DeadMail{DeadLetter: letter, Envelope: envelopeFrom(listed.Envelope)}
+func deadLetterFrom(listed *pb.DeadLetter) DeadLetter {
+	return DeadLetter{storedMessage(listed.Message, listed.Envelope, listed.Version), int(listed.DeliveryCount), listed.Reason}
 }
 
 // Redrive puts up to 1,000 dead letters back into the queue, as if they had never been delivered. Errors: ErrNotFound if an ID is

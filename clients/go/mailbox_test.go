@@ -116,7 +116,9 @@ func TestDeadLettersAndFullMailboxes(t *testing.T) {
 	Check(t, mailbox.Configure(ctx, settings))
 	Equal(t, Must(mailbox.Status(ctx))(t).Settings, settings)
 	Must(client.SendAll(ctx, []meshstore.Message{to("a", "fails"), to("a", "wrong")}))(t)
-	Fails(t, ErrorOf(client.Send(ctx, to("a", "too many"))), meshstore.ErrFull)
+	refusal := ErrorOf(client.Send(ctx, to("a", "too many")))
+	Fails(t, refusal, meshstore.ErrFull)
+	Equal(t, meshstore.CauseOf(refusal), meshstore.CauseMailboxFull)
 
 	Check(t, Must(mailbox.Receive(ctx))(t).Nack(ctx, 0))
 	Check(t, Must(mailbox.Receive(ctx))(t).Nack(ctx, 0))
@@ -137,7 +139,7 @@ func TestAKeyPreventsDuplicatesAfterConsumption(t *testing.T) {
 	first := Must(client.SendOnce(ctx, "order-1", to("a", "tea")))(t)
 	Equal(t, first.Duplicate, false)
 	Check(t, Must(mailbox.Receive(ctx))(t).Ack(ctx))
-	Equal(t, Must(client.SendOnce(ctx, "order-1", to("a", "tea")))(t), meshstore.Sent{ID: first.ID, Duplicate: true})
+	Equal(t, Must(client.SendOnce(ctx, "order-1", to("a", "tea")))(t), meshstore.Receipt{ID: first.ID, Duplicate: true})
 	Equal(t, Must(mailbox.Status(ctx))(t).Depth, 0)
 }
 

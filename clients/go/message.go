@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	pb "meshstore/meshstorev1"
 )
 
@@ -13,14 +15,30 @@ const maxValueBytes = 1 << 20
 
 // Message is a message from one node of a mesh to another.
 type Message struct {
-	// ID, From and To are 1 to 255 bytes long. A message overwrites the one with the same ID.
+	// ID, From and To are 1 to 255 bytes long. A message overwrites the one with the same ID. A publication has an Envelope.Subject
+	// instead of ID and To.
 	ID   string `json:"id"`
 	From string `json:"from"`
 	To   string `json:"to"`
-	// Content is at most 64 MiB.
+	// Content is at most 64 MiB; see Client.Send.
 	Content []byte `json:"content"`
 	// Timestamp is in whatever unit the senders use. It orders lists, but not mailboxes.
 	Timestamp int64 `json:"timestamp"`
+	// Envelope is the zero value if the message has none.
+	Envelope Envelope `json:"envelope"`
+
+	// The remaining fields are delivery options. They apply to sending, and are empty in a message that was read or received.
+
+	// DedupKey drops the message if its sender has used this key for this receiver or subject within the mailbox's DedupWindow, even
+	// if the first message was consumed, or came from a process that has ended since.
+	DedupKey string `json:"dedup_key,omitempty"`
+	// Delay is how long the first delivery is delayed, at most 30 days.
+	Delay time.Duration `json:"delay,omitempty"`
+	// TTL makes the message expire this long after it is sent, wherever it is by then.
+	TTL time.Duration `json:"ttl,omitempty"`
+	// Service, instead of To, sends an engine's message to the nearest instance of a service of its mesh. Sending fails with
+	// ErrNotFound if the service has no instance.
+	Service string `json:"service,omitempty"`
 }
 
 // StoredMessage is a message read from the store.
@@ -31,8 +49,16 @@ type StoredMessage struct {
 	Size int
 }
 
-func (m Message) proto() *pb.Message {
-	return &pb.Message{Id: m.ID, From: m.From, To: m.To, Content: m.Content, Timestamp: m.Timestamp}
+// proto converts all but the delivery options.
+func (m Message) proto() (*pb.Message, error) {
+	envelope, err := m.Envelope.proto()
+	if err != nil {
+		return nil, err
+	}
+	if proto.Size(envelope) == 0 {
+		envelope = nil
+	}
+	return &pb.Message{Id: m.ID, From: m.From, To: m.To, Content: m.Content, Timestamp: m.Timestamp, Envelope: envelope}, nil
 }
 
 // completed fills in ID and Timestamp, for the RPCs in which the store does not generate them.
@@ -46,12 +72,19 @@ func (m Message) completed() Message {
 	return m
 }
 
-func messageFrom(m *pb.Message) Message {
-	return Message{ID: m.GetId(), From: m.GetFrom(), To: m.GetTo(), Content: m.GetContent(), Timestamp: m.GetTimestamp()}
+func (m Message) hasDeliveryOptions() bool {
+	return m.DedupKey != "" || m.Delay != 0 || m.TTL != 0 || m.Service != ""
 }
 
-func storedMessage(message *pb.Message, version *pb.Version) StoredMessage {
-	stored := StoredMessage{Message: messageFrom(message), Version: versionFrom(version), Size: len(message.GetContent())}
+func messageFrom(m *pb.Message, envelope *pb.Envelope) Message {
+	return Message{
+		ID: m.GetId(), From: m.GetFrom(), To: m.GetTo(), Content: m.GetContent(), Timestamp: m.GetTimestamp(),
+		Envelope: envelopeFrom(envelope),
+	}
+}
+
+func storedMessage(message *pb.Message, envelope *pb.Envelope, version *pb.Version) StoredMessage {
+	stored := StoredMessage{Message: messageFrom(message, envelope), Version: versionFrom(version), Size: len(message.GetContent())}
 	if large := message.GetLarge(); large != nil {
 		stored.Size = int(large.Size)
 	}
@@ -59,17 +92,25 @@ func storedMessage(message *pb.Message, version *pb.Version) StoredMessage {
 }
 
 func listedMessage(listed *pb.GetMessageResponse) StoredMessage {
-	return storedMessage(listed.GetMessage(), listed.GetVersion())
+	return storedMessage(listed.GetMessage(), listed.GetMessage().GetEnvelope(), listed.GetVersion())
 }
 
 // StoreMessage stores a message exactly as it is given, and returns the revision. Content of more than 1 MiB is sent in chunks, and
-// extends the deadline by one second per MiB; this is not supported in a transaction.
+// extends the deadline by one second per MiB; this is not supported in a transaction. The envelope is stored without its Subject.
+// A message with delivery options needs Send.
 func (c *Client) StoreMessage(ctx context.Context, message Message) (revision uint64, err error) {
+	if message.hasDeliveryOptions() {
+		return 0, c.failedWrite(invalid("message", "has delivery options, which StoreMessage cannot apply; use Send"))
+	}
+	converted, err := message.proto()
+	if err != nil {
+		return 0, c.failedWrite(err)
+	}
 	if len(message.Content) > maxValueBytes {
-		revision, err = c.upload(ctx, message)
+		revision, err = c.upload(ctx, converted)
 		return revision, c.failedWrite(err)
 	}
-	written, err := pb.NewMeshClient(c).StoreMessage(ctx, &pb.StoreMessageRequest{Message: message.proto()})
+	written, err := pb.NewMeshClient(c).StoreMessage(ctx, &pb.StoreMessageRequest{Message: converted})
 	return written.GetRevision(), err
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -19,7 +20,7 @@ import (
 const (
 	// maxMultiplexedBytes is the size of the largest request in the shared stream, and the size at which a batch ends.
 	maxMultiplexedBytes = 64 << 10
-	// plainPeriod is how long a node that does not support the Calls service gets ordinary calls. It may be upgraded meanwhile.
+	// plainPeriod is how long an address that lacks the Calls service, such as a proxy, gets ordinary calls.
 	plainPeriod = time.Minute
 	// crowdedStream is half the number of concurrent calls that a node serves on one stream. The node stops reading from a stream
 	// that reaches its limit.
@@ -46,6 +47,8 @@ type connection struct {
 	*grpc.ClientConn
 	// users counts the calls and streams that are in flight. The mutex of the pool guards it.
 	users int
+	// misconfiguration is why the latest TLS handshake failed, if the settings are the reason.
+	misconfiguration *atomic.Pointer[Error]
 
 	// mu also guards the streams.
 	mu         sync.Mutex
@@ -151,7 +154,7 @@ func (c *connection) run(life context.Context, stream *callStream) {
 	defer cancel()
 	wire, err := pb.NewCallsClient(c.ClientConn).Multiplex(ctx)
 	if err != nil {
-		c.end(stream, fromConnect(err))
+		c.end(stream, c.fromConnect(err))
 		return
 	}
 	go c.sendBatches(ctx, stream, wire)

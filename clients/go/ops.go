@@ -14,7 +14,6 @@ type Op struct {
 	change    *pb.Change
 	condition *pb.Precondition
 	mail      *pb.Mail
-	isMailOp  bool
 	// mesh is the mesh in which the mail's receiver is resolved. If it is empty, the client's mesh is used, if any.
 	mesh string
 	err  error
@@ -69,21 +68,11 @@ func (t Table) recordID(key string) *pb.RecordId {
 	}
 }
 
-// SendOp sends a message of up to 1 MiB, like Client.Send.
-func SendOp(message Message) Op {
-	if len(message.Content) > maxValueBytes {
-		return Op{err: invalid("content", "a message that is sent together with other changes must have at most 1 MiB, has %d bytes; "+
-			"send it by itself", len(message.Content))}
-	}
-	return Op{mail: &pb.Mail{Message: message.proto()}}
-}
-
 // transaction is a list of Ops, sorted by kind.
 type transaction struct {
 	changes    []*pb.Change
 	conditions []*pb.Precondition
 	mail       []*pb.Mail
-	hasMailOp  bool
 	// mesh is the mesh in which the node resolves the receivers. If it is empty, the receivers are addresses.
 	mesh string
 }
@@ -104,7 +93,6 @@ func (c *Client) sortOps(ctx context.Context, ops []Op) (transaction, error) {
 				op.mesh = c.mesh
 			}
 			sorted.mail = append(sorted.mail, op.mail)
-			sorted.hasMailOp = sorted.hasMailOp || op.isMailOp
 			meshes = append(meshes, op.mesh)
 		default:
 			return sorted, invalid("ops", "number %d is empty; make it with PutOp, SendOp or the like", i)
@@ -143,22 +131,6 @@ func allEqual(names []string) bool {
 	return true
 }
 
-// isPlain reports whether Send and Ack, which all nodes know, can express the mail.
-func (t transaction) isPlain() bool {
-	for _, mail := range t.mail {
-		if mail.Envelope != nil || mail.DelayMs != 0 || mail.TtlMs != 0 || mail.Forwards != "" || mail.Service != "" {
-			return false
-		}
-	}
-	return true
-}
-
-func (t transaction) needsCommit() bool { return t.mesh != "" || !t.isPlain() }
-
-// fallsBackAfter reports whether to use an older call after Commit has failed. A node that does not know Commit has no qualified
-// addresses, so it needs no mesh.
-func (t transaction) fallsBackAfter(err error) bool { return t.isPlain() && isUnknownCall(err) }
-
 func (t transaction) commitRequest() *pb.CommitMailRequest {
 	return &pb.CommitMailRequest{Mail: t.mail, Mesh: t.mesh, Preconditions: t.conditions, Changes: t.changes}
 }
@@ -173,17 +145,9 @@ func (c *Client) Apply(ctx context.Context, ops ...Op) (revision uint64, err err
 	if err != nil {
 		return 0, c.failedWrite(err)
 	}
-	// Transact stores messages as they are. It neither deduplicates them, nor protects other parties' messages with the same ID
-	// from being overwritten.
-	if sorted.needsCommit() || sorted.hasMailOp {
-		committed, err := c.withFallback(sorted.isPlain()).commit(ctx, sorted.commitRequest())
-		if !sorted.fallsBackAfter(err) || sorted.hasMailOp {
-			return committed.GetRevision(), err
-		}
-	}
-	for _, mail := range sorted.mail {
-		message := messageFrom(mail.Message).completed()
-		sorted.changes = append(sorted.changes, &pb.Change{Change: &pb.Change_StoreMessage{StoreMessage: message.proto()}})
+	if len(sorted.mail) > 0 {
+		committed, err := c.commit(ctx, sorted.commitRequest())
+		return committed.GetRevision(), err
 	}
 	response, err := pb.NewMeshClient(c).Transact(ctx, &pb.TransactRequest{Preconditions: sorted.conditions, Changes: sorted.changes})
 	if err != nil {

@@ -3,6 +3,7 @@ package meshstore
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -135,10 +136,12 @@ func (p *pool) dial() (*connection, *Error) {
 		}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)),
 	}
+	misconfiguration := &atomic.Pointer[Error]{}
 	if p.credentials.tls == nil {
 		options = append(options, grpc.WithInsecure())
 	} else {
-		options = append(options, grpc.WithTransportCredentials(grpccredentials.NewTLS(p.credentials.tls)))
+		transport := recordingCredentials{grpccredentials.NewTLS(p.credentials.tls), misconfiguration}
+		options = append(options, grpc.WithTransportCredentials(transport))
 	}
 	if p.credentials.token != "" {
 		options = append(options, grpc.WithPerRPCCredentials(bearer(p.credentials.token)))
@@ -147,7 +150,7 @@ func (p *pool) dial() (*connection, *Error) {
 	if err != nil {
 		return nil, invalid("endpoint", "%v", err)
 	}
-	return &connection{ClientConn: dialed}, nil
+	return &connection{ClientConn: dialed, misconfiguration: misconfiguration}, nil
 }
 
 // disconnect closes all connections. The next call opens new ones, unless the client is closed.

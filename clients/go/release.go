@@ -3,7 +3,6 @@ package meshstore
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	pb "meshstore/meshstorev1"
@@ -43,35 +42,8 @@ func (m *Mailbox) releaseOnFailure(ctx context.Context, call receiveCall, receiv
 
 func (m *Mailbox) releaseCall(call receiveCall) {
 	// Claims can be released after their engine has ended, so there is no fence.
-	client := m.client.plain().WithDeadline(releaseTimeout).withFallback(true)
+	client := m.client.plain().WithDeadline(releaseTimeout)
 	client.only = m.client.only
-	_, err := pb.NewMailboxClient(client).Release(client.life, &pb.ReleaseClaimsRequest{Mailbox: m.name, RequestId: call.id})
-	if isUnknownCall(err) {
-		m.abandoned.add(call)
-	}
-}
-
-// abandonedReceives has the failed calls whose claims an older node could not release. The next call reuses such an id, and so
-// receives those messages before the claims expire.
-type abandonedReceives struct {
-	mu    sync.Mutex
-	calls []receiveCall
-}
-
-func (a *abandonedReceives) add(call receiveCall) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.calls = append(a.calls, call)
-}
-
-func (a *abandonedReceives) takeOrNew(limit int) receiveCall {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for i, call := range a.calls {
-		if call.limit <= limit {
-			a.calls = append(a.calls[:i], a.calls[i+1:]...)
-			return receiveCall{id: call.id, limit: limit}
-		}
-	}
-	return receiveCall{id: randomID(), limit: limit}
+	// A claim that cannot be released expires, so the error can be ignored.
+	_, _ = pb.NewMailboxClient(client).Release(client.life, &pb.ReleaseClaimsRequest{Mailbox: m.name, RequestId: call.id})
 }

@@ -84,7 +84,7 @@ func (m *Mailbox) request(ctx context.Context, request *pb.RequestReplyRequest, 
 
 // awaitOutcome repeats the call until the request is no longer pending.
 func (m *Mailbox) awaitOutcome(ctx context.Context, request *pb.RequestReplyRequest, expiry time.Time) (*pb.RequestReplyResponse, error) {
-	mailboxes := pb.NewMailboxClient(m.client.withTimeToWait(replyWait).withFallback(true))
+	mailboxes := pb.NewMailboxClient(m.client.withTimeToWait(replyWait))
 	for isPending := false; ; isPending = true {
 		began := time.Now()
 		var response *pb.RequestReplyResponse
@@ -99,8 +99,6 @@ func (m *Mailbox) awaitOutcome(ctx context.Context, request *pb.RequestReplyRequ
 			abandoned := *asError(err)
 			abandoned.MayHaveApplied = true
 			return nil, &abandoned
-		case isUnknownCall(err):
-			return nil, errorf(ErrRefused, "the cluster cannot serve requests: upgrade all of its nodes")
 		case err != nil || response.State != pb.RequestReplyResponse_PENDING:
 			return response, err
 		}

@@ -88,7 +88,7 @@ func (d *dispatcher) step(ctx context.Context, mailbox *Mailbox, wait time.Durat
 }
 
 func (d *dispatcher) claim(ctx context.Context, mailbox *Mailbox, limit int, wait time.Duration) (claimed []*pb.Delivery, _ error) {
-	call := mailbox.abandoned.takeOrNew(limit)
+	call := receiveCall{id: randomID(), limit: limit}
 	err := d.worker.monitor(receiving, wait, func() error {
 		return mailbox.releaseOnFailure(ctx, call, func() (err error) {
 			claimed, err = mailbox.claimNext(ctx, call, wait)

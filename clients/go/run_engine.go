@@ -184,35 +184,33 @@ func (r *EngineRunner) Presence(ctx context.Context) (Presence, error) {
 }
 
 // Send puts a message directly into the mailbox of a node; see Engine.Send.
-func (r *EngineRunner) Send(ctx context.Context, to string, content []byte) (Sent, error) {
-	return whenPresent(ctx, r, func(engine *Engine) (Sent, error) { return engine.Send(ctx, to, content) })
+func (r *EngineRunner) Send(ctx context.Context, to string, content []byte) (Receipt, error) {
+	return whenPresent(ctx, r, func(engine *Engine) (Receipt, error) { return engine.Send(ctx, to, content) })
 }
 
 // SendToService puts a message of up to 1 MiB directly into the mailbox of the nearest instance of a service.
 //
 // Errors: ErrNotFound if the service has no instance.
-func (r *EngineRunner) SendToService(ctx context.Context, service string, content []byte) (Sent, error) {
+func (r *EngineRunner) SendToService(ctx context.Context, service string, content []byte) (Receipt, error) {
 	if err := checkServiceName(service); err != nil {
-		return Sent{}, err
+		return Receipt{}, err
 	}
-	receipt, err := r.SendMail(ctx, Mail{Service: service, Content: content})
-	return Sent{ID: receipt.ID}, err
+	return r.SendMail(ctx, Message{Service: service, Content: content})
 }
 
 // Route sends a message of up to 1 MiB hop by hop to a node. The message waits for a path until its TTL expires, or indefinitely if
 // the TTL is 0.
-func (r *EngineRunner) Route(ctx context.Context, destination string, content []byte, ttl time.Duration) (Sent, error) {
+func (r *EngineRunner) Route(ctx context.Context, destination string, content []byte, ttl time.Duration) (Receipt, error) {
 	if destination == "" {
-		return Sent{}, invalid("destination", "must be the name of a node")
+		return Receipt{}, invalid("destination", "must be the name of a node")
 	}
-	receipt, err := whenPresent(ctx, r, func(engine *Engine) (Receipt, error) {
-		return engine.SendMail(ctx, Mail{To: engine.address, Content: content, Envelope: Envelope{Destination: destination}, TTL: ttl})
+	return whenPresent(ctx, r, func(engine *Engine) (Receipt, error) {
+		return engine.SendMail(ctx, Message{To: engine.address, Content: content, Envelope: Envelope{Destination: destination}, TTL: ttl})
 	})
-	return Sent{ID: receipt.ID}, err
 }
 
 // SendMail sends or publishes a message with an envelope and delivery options; see Engine.SendMail.
-func (r *EngineRunner) SendMail(ctx context.Context, mail Mail, ops ...Op) (Receipt, error) {
+func (r *EngineRunner) SendMail(ctx context.Context, mail Message, ops ...Op) (Receipt, error) {
 	return whenPresent(ctx, r, func(engine *Engine) (Receipt, error) { return engine.SendMail(ctx, mail, ops...) })
 }
 

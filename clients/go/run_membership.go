@@ -48,8 +48,6 @@ func (m *membership) join(declared declarations) *Engine {
 		m.stop(Replaced)
 	case errors.Is(err, ErrNotFound) && m.previous != nil:
 		m.stop(Evicted)
-	case isUnknownCall(err):
-		m.fail(ctx, staying, errorf(ErrRefused, "the cluster cannot run engines: upgrade all of its nodes"))
 	default:
 		m.fail(ctx, staying, err)
 	}
@@ -66,7 +64,7 @@ func (m *membership) tryJoin(ctx context.Context, declared declarations) (_ *Eng
 	}
 	start := func(address string) (*pb.JoinPresenceResponse, error) {
 		request.Node, request.RunningMs = address, uint64(time.Since(m.started).Milliseconds())
-		return pb.NewPresenceClient(m.client.withFallback(true)).StartEngine(ctx, request)
+		return pb.NewPresenceClient(m.client).StartEngine(ctx, request)
 	}
 
 	var joined *pb.JoinPresenceResponse

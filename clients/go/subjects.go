@@ -21,12 +21,12 @@ type Subscription struct {
 }
 
 // Publish puts a message of up to 1 MiB into each mailbox that subscribes to the subject. To publish with an envelope, or together
-// with other changes, set Envelope.Subject for SendMail or MailOp.
+// with other changes, set Envelope.Subject for Send or SendOp.
 func (c *Client) Publish(ctx context.Context, from, subject string, content []byte) (Receipt, error) {
 	if subject == "" {
 		return Receipt{}, c.failedWrite(invalid("subject", "must not be empty"))
 	}
-	return c.SendMail(ctx, Mail{From: from, Content: content, Envelope: Envelope{Subject: subject}})
+	return c.Send(ctx, Message{From: from, Content: content, Envelope: Envelope{Subject: subject}})
 }
 
 // Subscribe gives the mailbox a message for each later publication that matches the subject, in which the token * matches any one

@@ -4,14 +4,11 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
-	"errors"
-	"fmt"
 	"path"
 	"regexp"
 	"strings"
 )
 
-// wrongServerID is how fromHandshake recognises the error of verifyServerID.
 const wrongServerID = "the node's certificate does not match the server ID"
 
 var serverIDSyntax = regexp.MustCompile(`^spiffe://[\w.-]+(/[\w.*-]+)+$`)
@@ -149,14 +146,14 @@ func verifyChain(chain []*x509.Certificate, settings *tls.Config) ([][]*x509.Cer
 // verifyServerID accepts the certificate of a workload whose only URI matches the pattern.
 func verifyServerID(own *x509.Certificate, pattern string) error {
 	if own.IsCA || own.KeyUsage&(x509.KeyUsageCertSign|x509.KeyUsageCRLSign) != 0 {
-		return errors.New(wrongServerID + ": it is that of an authority")
+		return invalid("endpoint", "%s: it is that of an authority", wrongServerID)
 	}
 	if len(own.URIs) != 1 {
-		return fmt.Errorf("%s %s: it has %d URIs instead of one", wrongServerID, pattern, len(own.URIs))
+		return invalid("endpoint", "%s %s: it has %d URIs instead of one", wrongServerID, pattern, len(own.URIs))
 	}
 	// A * stands for at least one character.
 	if matches, _ := path.Match(strings.Replace(pattern, "*", "?*", 1), own.URIs[0].String()); !matches {
-		return fmt.Errorf("%s %s: it is for %s", wrongServerID, pattern, own.URIs[0])
+		return invalid("endpoint", "%s %s: it is for %s", wrongServerID, pattern, own.URIs[0])
 	}
 	return nil
 }

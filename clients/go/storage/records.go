@@ -18,7 +18,9 @@ func (r *records) StoreMessage(ctx context.Context, message *Message) error {
 	if message == nil {
 		return invalid("message", "message cannot be nil")
 	}
-	_, err := r.client.StoreMessage(ctx, *message)
+	_, err := r.client.StoreMessage(ctx, meshstore.Message{
+		ID: message.ID, From: message.From, To: message.To, Content: message.Content, Timestamp: message.Timestamp,
+	})
 	return r.report(err, "store message %q", message.ID)
 }
 
@@ -27,7 +29,7 @@ func (r *records) GetMessage(ctx context.Context, id string) (*Message, error) {
 	if err != nil {
 		return nil, r.report(err, "get message %q", id)
 	}
-	return &stored.Message, nil
+	return &Message{ID: stored.ID, From: stored.From, To: stored.To, Content: stored.Content, Timestamp: stored.Timestamp}, nil
 }
 
 func (r *records) DeleteMessage(ctx context.Context, id string) error {

@@ -25,7 +25,13 @@ import (
 var ErrNotFound = meshstore.ErrNotFound
 
 // Message is a message from one node to another. ID, From and To are 1 to 255 bytes long, and Content is at most 64 MiB.
-type Message = meshstore.Message
+type Message struct {
+	ID        string `json:"id"`
+	From      string `json:"from"`
+	To        string `json:"to"`
+	Content   []byte `json:"content"`
+	Timestamp int64  `json:"timestamp"`
+}
 
 // Records are the operations that the storage and its transactions share.
 //

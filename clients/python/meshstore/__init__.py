@@ -42,11 +42,10 @@ from ._arguments import text
 from ._bulk import BulkWriteResult, DeleteMany, DeleteOne, InsertOne, ReplaceOne, UpdateMany, UpdateOne, WriteRequest
 from ._connector import Connector
 from ._contract import Contract
-from ._declared import check_dates
 from ._documents import Index, Updated
 from ._engine import ReportedLinks
 from ._engine_runner import Instance, Resolved
-from ._link import Dates, Link
+from ._link import Link
 from ._link_report import LinkReport
 from ._locks import Holder
 from ._mail import Envelope, Outgoing, Publication, Relay, Reply, Sent, Service
@@ -59,6 +58,7 @@ from ._run import RunStatus, StopReason, Undeliverable
 from ._watch import Change
 from .errors import (
     AlreadyExists,
+    Cause,
     Closed,
     ConditionFailed,
     Conflict,
@@ -86,6 +86,7 @@ if TYPE_CHECKING:
 __all__ = [
     "AlreadyExists",
     "BulkWriteResult",
+    "Cause",
     "Change",
     "Client",
     "Closed",
@@ -193,7 +194,6 @@ def connect(
     *,
     service: str = "",
     env: Mapping[str, str] | None = None,
-    dates: Dates = "declared",
     lazy: bool = False,
     **credentials: Unpack[_connecting.Credentials],
 ) -> Client:
@@ -202,8 +202,7 @@ def connect(
     `url` has the form `meshstore://node-1,node-2:7402/?deadline=2s`, and defaults to `MESHSTORE_ENDPOINTS` or `127.0.0.1:7401`.
     `service` owns the collections whose names have no dot. For TLS, pass `ca` with `token`, `token_file`, or `cert` and `key`;
     files are reloaded when they change. `server_id` is a SPIFFE ID that the nodes must present. `env` replaces `os.environ` as
-    the source of defaults. With `dates="written"` a string stays a `str`, even in a field that a schema declares as `datetime` or
-    `date`.
+    the source of defaults.
 
     Credentials are read from the environment only if you pass none, and `service` defaults to the authenticated service. A forked
     worker that cannot read the credential files keeps the credentials that were loaded here. `ca`, `cert` and `key` are paths or
@@ -211,7 +210,6 @@ def connect(
     """
     target = _connecting.target(url, credentials, env)
     service = text("service", service)
-    dates = check_dates(dates)
     settings = target.settings()
     connection = _native.Connection.lazy(settings) if lazy else block_on(_native.Connection.open(settings))
-    return _client.Client(Link(Blocking(), Connector(target, connection), service, dates=dates))
+    return _client.Client(Link(Blocking(), Connector(target, connection), service))

@@ -15,8 +15,7 @@ from typing import Any, Callable
 from uuid import UUID
 
 from . import _json
-from ._link import Dates, Fields
-from .errors import invalid
+from ._link import Fields
 
 _DATE = re.compile(r"\d{4}-\d\d-\d\d")
 _UUID = re.compile(r"[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
@@ -36,18 +35,6 @@ class Text:
 
     text: str
     value: object
-
-
-def check_dates(dates: Dates) -> Dates:
-    if dates not in ("declared", "written"):
-        raise invalid("dates", f"must be 'declared' or 'written', not {dates!r:.40}")
-    return dates
-
-
-def fields_to_convert(response: Fields, dates: Dates) -> list[Fields]:
-    """The typed fields of a response, without those that the option `dates` leaves as they were written."""
-    skipped = ("datetime", "date") if dates == "written" else ()
-    return [field for field in response["typed_fields"] if field["type"] not in skipped]
 
 
 def loads(text: str, typed_fields: Sequence[Fields]) -> Any:

@@ -76,13 +76,14 @@ class Collection(Handle[M], Generic[M, T]):
         """Creates the collection, or updates the given settings, and returns its full name. A limit of 0 means unlimited."""
         ttl_ms = None if ttl is None else milliseconds("ttl", ttl)
         limits = {"ttl_ms": ttl_ms, "max_documents": max_documents, "max_bytes": max_bytes}
+        given = {name: limit for name, limit in limits.items() if limit is not None}
         response = await self._call(
             "RequestCollection",
             description=description,
             schema_json=_optional_json("schema", schema),
             schema_hint_json=_optional_json("schema_hint", schema_hint),
-            settings=await self._complete_limits(limits),
-            update_mask=[name for name, limit in limits.items() if limit is not None],
+            settings=given or None,
+            update_mask=list(given),
             indexes=None if indexes is None else {"indexes": [_index(one) for one in as_list("indexes", indexes)]},
         )
         return str(response["collection_id"])
@@ -143,7 +144,7 @@ class Collection(Handle[M], Generic[M, T]):
             "projection": projection(fields),
             "related": as_list("related", related),
         }
-        decoder = Decoder(self._model, self._link.dates)
+        decoder = Decoder(self._model)
         return Pages(
             self._link,
             "Broker/Find",
@@ -172,13 +173,13 @@ class Collection(Handle[M], Generic[M, T]):
     async def distinct(self, field: str, filter: Filter) -> list[Any]:
         """The distinct values of a field in the documents that match. A timestamp is a str unless the schema declares it."""
         response = await self._call("Distinct", field=field, filter_json=filter_json(filter))
-        typed_fields = _declared.fields_to_convert(response, self._link.dates)
+        typed_fields = response["typed_fields"]
         return [_declared.loads(value, typed_fields) for value in response["values_json"]]
 
     def aggregate(self, pipeline: Iterable[Mapping[str, Any]]) -> Pages[M, dict[str, Any]]:
         """The results of an aggregation pipeline, which a node runs at one revision. They are always dicts."""
         request = {**self._target, "pipeline_json": _json.dumps_pipeline(as_list("pipeline", pipeline))}
-        decoder: Decoder[dict[str, Any]] = Decoder(None, self._link.dates)
+        decoder: Decoder[dict[str, Any]] = Decoder(None)
         return Pages(
             self._link,
             "Broker/Aggregate",
@@ -297,22 +298,13 @@ class Collection(Handle[M], Generic[M, T]):
     def watch(self, filter: Filter, *, after: int | None = None, current: bool = False) -> Watch[M, T]:
         """Watches matching documents. One that no longer matches appears as deleted."""
         query = {**self._target, "filter_json": filter_json(filter)}
-        return _DocumentWatch(self._link, query, Decoder(self._model, self._link.dates), after=after, current=current)
+        return _DocumentWatch(self._link, query, Decoder(self._model), after=after, current=current)
 
     def __repr__(self) -> str:
         return f"<Collection {self.name!r}{'' if self._model is None else ' of ' + self._model.__name__}>"
 
     async def _call(self, method: str, **request: object) -> Fields:
         return await self._link.call(f"Broker/{method}", {**self._target, **request})
-
-    async def _complete_limits(self, limits: Fields) -> Fields | None:
-        """An older leader ignores the update mask, so limits that are None are filled in with the current ones."""
-        given = {name: limit for name, limit in limits.items() if limit is not None}
-        if len(given) in (0, len(limits)):
-            return given or None
-        request = {**self._target, "read": {"linearizable": True}}
-        response = await self._link.call_if_found("Broker/ShowCollection", request, kind="collection")
-        return given if response is None else {**response["collection"]["settings"], **given}
 
     async def _get(self, id: Id) -> Fields | None:
         request = {**self._target, "id": id_text(id)}
@@ -331,7 +323,7 @@ class Collection(Handle[M], Generic[M, T]):
         return int((await self._call("DeleteDocuments", **request))["deleted"])
 
     def _document_of(self, response: Fields) -> T:
-        decoder = Decoder(self._model, self._link.dates)
+        decoder = Decoder(self._model)
         decoder.use_types_of(response)
         return decoder.document(response["document"])
 

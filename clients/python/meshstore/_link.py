@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Awaitable, Mapping
 from dataclasses import dataclass, replace
-from typing import Any, Generic, Literal
+from typing import Any, Generic
 
 from . import _native
 from ._connector import Connector, Resources
@@ -15,9 +15,6 @@ from .errors import Closed, NotFound, UnsupportedType
 
 Fields = dict[str, Any]
 """A protobuf message as a dict, keyed by field name."""
-
-Dates = Literal["declared", "written"]
-"""Whether a field that a schema declares as a date or a time is read as that type, or as the type that was written."""
 
 
 def _trace_headers() -> dict[str, str]:
@@ -47,7 +44,6 @@ class Link(Generic[M]):
     """Set for objects that belong to one process, such as a transaction or a lock. Using it in a forked child raises `Closed`."""
     writes: WriteTracker | None = None
     """Set inside a transaction."""
-    dates: Dates = "declared"
     trace: Mapping[str, str] | None = None
     """The W3C trace headers that calls use unless the program has an active span."""
 
@@ -104,10 +100,6 @@ class Link(Generic[M]):
             if kind not in (None, error.kind):
                 raise
             return None
-
-    def write_if_implemented(self, method: str, request: Fields) -> Awaitable[Fields | None]:
-        """Like `call`, for a write with a fallback. Returns None, with nothing written, if the node does not implement it."""
-        return self.mode.wait(self.connection.write_if_implemented(method, request, **self.trace_headers()))
 
     async def write(self, method: str, request: Fields) -> int:
         """Makes a write, and returns its revision."""

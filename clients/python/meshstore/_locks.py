@@ -159,7 +159,9 @@ class Lock(Scope[M, HeldLock[M]]):
     async def _acquire(self) -> HeldLock[M]:
         held = await self._take(wait_ms=self._wait_ms)
         if held is None:
-            raise DeadlineExceeded(f"the lock {self.name} is held by others")
+            error = DeadlineExceeded(f"the lock {self.name} is held by others")
+            error.cause = "LOCK_HELD"
+            raise error
         return held
 
     async def _enter(self) -> HeldLock[M]:

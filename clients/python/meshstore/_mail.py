@@ -135,7 +135,7 @@ def mail_fields(sender: str, mail: Mail) -> Fields:
         fields = {
             "message": {"from": sender, "content": data("content", mail.content)},
             "dedup_key": text("dedup_key", mail.dedup_key),
-            "envelope": {} if mail.envelope is None else _envelope_fields(mail.envelope),
+            "envelope": {} if mail.envelope is None else envelope_fields(mail.envelope),
             "ttl_ms": positive_milliseconds("ttl", mail.ttl),
         }
         if isinstance(mail, Outgoing):
@@ -159,11 +159,6 @@ def receiver_fields(receiver: str | Service) -> Fields:
     return {"service": receiver.name}
 
 
-def is_plain(mail: Fields) -> bool:
-    """Whether the mail uses only the fields of `OutgoingMessage`, which nodes of earlier releases accept."""
-    return mail.keys() <= {"message", "dedup_key"}
-
-
 def sent_of(receipts: list[Fields], revision: int) -> list[Sent]:
     return [Sent(revision=revision, **receipt) for receipt in receipts]
 
@@ -175,7 +170,7 @@ def envelope_of(fields: Fields | None) -> Envelope:
     return Envelope(expires_at=datetime_from_ms(min(expires_at_ms, _LAST_MS)) if expires_at_ms else None, **fields)
 
 
-def _envelope_fields(envelope: Envelope) -> Fields:
+def envelope_fields(envelope: Envelope) -> Fields:
     if not isinstance(envelope, Envelope):
         raise wrong_type("envelope", "an Envelope", envelope)
     fields = {**vars(envelope), "headers": _header_fields(envelope.headers)}

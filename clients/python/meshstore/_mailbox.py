@@ -24,8 +24,6 @@ from ._mail import (
     Reply,
     Sent,
     Service,
-    envelope_of,
-    is_plain,
     mail_fields,
     receiver_fields,
     sent_of,
@@ -71,7 +69,11 @@ class DeadLetter:
     delivery_count: int
     reason: str
     arrived_at: datetime
-    envelope: Envelope = field(default_factory=Envelope)
+
+    @property
+    def envelope(self) -> Envelope:
+        """Short for `message.envelope`."""
+        return self.message.envelope
 
 
 @dataclass(frozen=True)
@@ -428,11 +430,7 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
         return traced
 
     async def _send(self, messages: Iterable[Mail]) -> list[Sent]:
-        mail = self._mail("messages", messages)
-        if response := await self._commit_unless_plain({"mail": mail}):
-            return sent_of(response["receipts"], response["revision"])
-        response = await self._link.call("Mailbox/Send", {"messages": mail})
-        return sent_of(response["sent"], response["revision"])
+        return (await self._commit_request({}, self._mail("messages", messages))).sent
 
     async def _request(self, receiver: str | Service, content: bytes | str, timeout: Seconds) -> Reply:
         request = {
@@ -461,27 +459,13 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
         return committed
 
     async def _commit_request(self, request: Fields, mail: list[Fields]) -> Committed:
-        if response := await self._commit_unless_plain({**request, "mail": mail}):
-            receipts = response["receipts"]
-        else:
-            response = await self._link.call("Mailbox/Ack", {**request, "send": mail})
-            receipts = response["sent"]
+        response = await self._link.call("Mailbox/Commit", {**request, "mail": mail, "mesh": self._mesh})
         if not response["succeeded"]:
             raise ConditionFailed(
                 f"a record is not at its required revision, so nothing was committed in the mailbox {self.name}; "
                 "you still have the claims, so read it again"
             )
-        return Committed(response["revision"], sent_of(receipts, response["revision"]))
-
-    async def _commit_unless_plain(self, request: Fields) -> Fields | None:
-        """Calls Commit. Returns None if the caller should use Send or Ack instead, which nodes of earlier releases support."""
-        request = {**request, "mesh": self._mesh}
-        if not all(map(is_plain, request["mail"])):
-            return await self._link.call("Mailbox/Commit", request)
-        if self._mesh and request["mail"]:
-            # Falling back is safe: while a cluster member lacks Commit, no two mesh nodes can have the same name.
-            return await self._link.write_if_implemented("Mailbox/Commit", request)
-        return None
+        return Committed(response["revision"], sent_of(response["receipts"], response["revision"]))
 
     async def _subscribe(self, subject: str, lease: Lease[M] | int | None, max_pending: int | None) -> int:
         # In a request 0 would stand for the default.
@@ -542,16 +526,16 @@ class Delivery(Handle[M]):
     def __init__(self, link: Link[M], mailbox: Mailbox[M], fields: Fields) -> None:
         super().__init__(link)
         self._has_envelope = fields["envelope"] is not None
-        self.envelope = envelope_of(fields["envelope"])
-        """The metadata of the message. It is empty if the sender gave none."""
+        self.message = message_of(fields)
+        """The message. Its `content` is None if it exceeds 1 MiB; `content()` returns content of any size."""
+        self.envelope = self.message.envelope
+        """Short for `message.envelope`."""
         self._mailbox = mailbox._within_trace(self.envelope.headers)
         self._large: Fields | None = fields["message"]["large"]
         self._token: int = fields["token"]
         # Set once the message is acknowledged, so that a runner does not try to acknowledge it again.
         self._is_settled = False
         self._position: int = fields["version"]["mod_revision"]
-        self.message = message_of(fields)
-        """The message. Its `content` is None if it exceeds 1 MiB; `content()` returns content of any size."""
         self.delivery_count: int = fields["delivery_count"]
         """How many times the message was delivered, including this delivery."""
         self.claim_time: float = fields["claim_ms"] / 1000
@@ -660,9 +644,7 @@ def _record_id(kind: RecordKind, key: str) -> Fields:
 
 def _dead_letter(fields: Fields) -> DeadLetter:
     arrived_at = datetime_from_ms(fields["version"]["updated_at_ms"])
-    return DeadLetter(
-        message_of(fields), fields["delivery_count"], fields["reason"], arrived_at, envelope_of(fields["envelope"])
-    )
+    return DeadLetter(message_of(fields), fields["delivery_count"], fields["reason"], arrived_at)
 
 
 def _status(fields: Fields) -> MailboxStatus:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Callable, Generic, NamedTuple, TypeVar
 
 from . import _json
 from ._arguments import data, text
 from ._link import Fields, Handle, Link
 from ._locks import Lease, lease_id
+from ._mail import Envelope, envelope_fields, envelope_of
 from ._modes import M, operation
 from ._results import Entry, Pages, entry_of
 from ._watch import Watch, watch_keys
@@ -133,6 +134,8 @@ class Message:
     """Up to 64 MiB. In lists and watches it is None if it exceeds 1 MiB; `get` returns it."""
     timestamp: int = 0
     """In whatever unit the senders use. Lists are ordered by it."""
+    envelope: Envelope = field(default_factory=Envelope)
+    """It is empty if the sender gave none."""
 
 
 class Messages(Handle[M]):
@@ -140,7 +143,7 @@ class Messages(Handle[M]):
 
     @write_operation
     async def put(self, message: Message) -> int:
-        """Stores a message, which replaces one with the same id, and returns the revision."""
+        """Stores a message, which replaces one with the same id, and returns the revision. Its envelope loses its `subject`."""
         if not isinstance(message, Message):
             raise wrong_type("message", "a Message", message)
         if message.content is None:
@@ -153,6 +156,8 @@ class Messages(Handle[M]):
             "content": content,
             "timestamp": message.timestamp,
         }
+        if message.envelope != Envelope():
+            fields["envelope"] = envelope_fields(message.envelope)
         if len(content) > _SMALL_MESSAGE_BYTES:
             return await self._mode.wait(self._link.connection.store_large(fields))
         return await self._link.write("Mesh/StoreMessage", {"message": fields})
@@ -215,4 +220,6 @@ class Messages(Handle[M]):
 def message_of(stored: Fields) -> Message:
     fields = stored["message"]
     content = fields["content"] if fields["large"] is None else None
-    return Message(fields["id"], fields["from"], fields["to"], content, fields["timestamp"])
+    # Deliveries and dead letters have the envelope next to the message.
+    envelope = envelope_of(stored.get("envelope") or fields.get("envelope"))
+    return Message(fields["id"], fields["from"], fields["to"], content, fields["timestamp"], envelope)

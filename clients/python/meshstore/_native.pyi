@@ -33,9 +33,6 @@ class Connection:
     def call(
         self, method: str, request: dict[str, Any], traceparent: str | None = None, tracestate: str | None = None
     ) -> Pending[dict[str, Any]]: ...
-    def write_if_implemented(
-        self, method: str, request: dict[str, Any], traceparent: str | None = None, tracestate: str | None = None
-    ) -> Pending[dict[str, Any] | None]: ...
     def receive(
         self, request: dict[str, Any], traceparent: str | None = None, tracestate: str | None = None
     ) -> Pending[Received]: ...

@@ -19,7 +19,7 @@ from uuid import UUID
 
 from . import _declared, _json, _pydantic
 from ._declared import Number, Text, resolve
-from ._link import Dates, Fields
+from ._link import Fields
 from ._models import shape_of
 from .errors import Misfit
 
@@ -32,13 +32,12 @@ _UNIONS = (Union, getattr(types, "UnionType", Union))
 class Decoder(Generic[T]):
     """Reads the documents or values in the responses to one request."""
 
-    def __init__(self, model: type[T] | None, dates: Dates) -> None:
+    def __init__(self, model: type[T] | None) -> None:
         self._model = model
-        self._dates = dates
         self._typed_fields: list[Fields] = []
 
     def use_types_of(self, response: Fields) -> None:
-        self._typed_fields = _declared.fields_to_convert(response, self._dates)
+        self._typed_fields = response["typed_fields"]
 
     def document(self, document: Fields) -> T:
         return self.loads(document["json"])

@@ -32,11 +32,10 @@ from ._arguments import text
 from ._bulk import BulkWriteResult, DeleteMany, DeleteOne, InsertOne, ReplaceOne, UpdateMany, UpdateOne, WriteRequest
 from ._connector import Connector
 from ._contract import Contract
-from ._declared import check_dates
 from ._documents import Index, Updated
 from ._engine import ReportedLinks
 from ._engine_runner import Instance, Resolved
-from ._link import Dates, Link
+from ._link import Link
 from ._link_report import LinkReport
 from ._locks import Holder
 from ._mail import Envelope, Outgoing, Publication, Relay, Reply, Sent, Service
@@ -49,6 +48,7 @@ from ._run import RunStatus, StopReason, Undeliverable
 from ._watch import Change
 from .errors import (
     AlreadyExists,
+    Cause,
     Closed,
     ConditionFailed,
     Conflict,
@@ -76,6 +76,7 @@ if TYPE_CHECKING:
 __all__ = [
     "AlreadyExists",
     "BulkWriteResult",
+    "Cause",
     "Change",
     "Client",
     "Closed",
@@ -201,22 +202,20 @@ def connect(
     *,
     service: str = "",
     env: Mapping[str, str] | None = None,
-    dates: Dates = "declared",
     lazy: bool = False,
     **credentials: Unpack[_connecting.Credentials],
 ) -> Connecting:
     """Like `meshstore.connect`, for use with `await` or `async with`."""
-    return Connecting(_connecting.target(url, credentials, env), text("service", service), check_dates(dates), lazy)
+    return Connecting(_connecting.target(url, credentials, env), text("service", service), lazy)
 
 
 class Connecting:
     """A client that `await` or `async with` connects."""
 
-    def __init__(self, target: _connecting.Target, service: str, dates: Dates = "declared", lazy: bool = False) -> None:
+    def __init__(self, target: _connecting.Target, service: str, lazy: bool = False) -> None:
         self._target = target
         self._settings = target.settings()
         self._service = service
-        self._dates = dates
         self._lazy = lazy
 
     def __await__(self) -> Generator[Any, None, Client]:
@@ -228,12 +227,12 @@ class Connecting:
         else:
             connection = await Asyncio.wait(_native.Connection.open(self._settings))
         connector = Connector(self._target, connection)
-        self._client = _client.Client(Link(Asyncio(), connector, self._service, dates=self._dates))
+        self._client = _client.Client(Link(Asyncio(), connector, self._service))
         return self._client
 
     def __reduce__(self) -> tuple[object, ...]:
         # Omit the settings, which hold the secrets.
-        return Connecting, (self._target, self._service, self._dates, self._lazy)
+        return Connecting, (self._target, self._service, self._lazy)
 
     async def __aexit__(self, *_: object) -> None:
         await self._client.close()

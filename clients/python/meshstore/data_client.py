@@ -9,9 +9,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from . import _connecting, _native, aio, errors
 from ._arguments import Sort, as_list, text
 from ._connector import Connector
-from ._declared import check_dates
 from ._documents import Index, Permission
-from ._link import Dates, Link
+from ._link import Link
 from ._modes import Asyncio
 from ._requests import Filter, Projection
 
@@ -43,19 +42,14 @@ class AOLDataClient:
     """The collections of a service. It connects when it is first used. Calls time out after 30 seconds, queries after 60."""
 
     def __init__(
-        self,
-        aol_core_endpoint: str,
-        service_name: str,
-        *,
-        dates: Dates = "declared",
-        **credentials: Unpack[_connecting.Credentials],
+        self, aol_core_endpoint: str, service_name: str, **credentials: Unpack[_connecting.Credentials]
     ) -> None:
         """`aol_core_endpoint` is `host:port`, a comma-separated list of these, or a `meshstore://` URL."""
         with _translate_errors(""):
             target = _connecting.target(aol_core_endpoint, credentials)
             connector = Connector(target, _native.Connection.lazy(target.settings()))
             service = text("service_name", service_name)
-            self._client = aio.Client(Link(Asyncio(), connector, service, dates=check_dates(dates)))
+            self._client = aio.Client(Link(Asyncio(), connector, service))
         self.aol_core_endpoint = aol_core_endpoint
         self.service_name = service_name
         self._calls = self._client.with_deadline(_TIMEOUT_S)
@@ -158,8 +152,7 @@ def _translate_errors(collection: str) -> Iterator[None]:
     try:
         yield
     except errors.PermissionDenied as error:
-        reason = str(error).removeprefix("permission denied: ")
-        raise PermissionDeniedError(f"Permission denied for collection '{collection}': {reason}") from error
+        raise PermissionDeniedError(f"Permission denied for collection '{collection}': {error}") from error
     except errors.Error as error:
         if isinstance(error, errors.NotFound) and error.kind == "collection":
             raise CollectionNotFoundError(f"Collection '{collection}' not found") from error

@@ -6,11 +6,29 @@ Nothing was changed unless the exception is an `OutcomeUnknown`, or comes from a
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Literal
+
+Cause = Literal[
+    "NO_LEADER",
+    "NOT_LEADER",
+    "NO_QUORUM",
+    "STOPPING",
+    "STARTING",
+    "UNKNOWN_CALL",
+    "UNREACHABLE",
+    "OVERLOADED",
+    "DISK_FULL",
+    "QUOTA",
+    "MAILBOX_FULL",
+    "LOCK_HELD",
+]
 
 
 class Error(Exception):
     """The base of all exceptions of meshstore."""
+
+    cause: Cause | None = None
+    """Narrows down an `Unavailable`, a `QuotaExceeded` or a `DeadlineExceeded`. Use it instead of the text, which may change."""
 
 
 class InvalidArgument(Error, ValueError):

@@ -105,8 +105,9 @@ def test_a_lock_is_held_until_it_is_released(db, name):
     gc.collect()
     assert (db.lock(name).try_acquire(), db.lock(name).holder().value) == (None, b"me")
     for timeout in (0, 0.1):
-        with pytest.raises(meshstore.DeadlineExceeded, match=name):
+        with pytest.raises(meshstore.DeadlineExceeded, match=name) as raised:
             db.lock(name, timeout=timeout).acquire()
+        assert raised.value.cause == "LOCK_HELD"
 
 
 def test_a_former_holder_cannot_write(db, name):

@@ -57,5 +57,6 @@ def test_without_a_majority_the_outcome_of_a_write_is_unknown(tmp_path):
             db.with_deadline(0.5).state.put("a", "b")
     with pytest.raises(meshstore.Unavailable):
         db.with_deadline(0.2).state.get("a")
-    with pytest.raises(meshstore.Unavailable, match="no endpoint can be reached"):
+    with pytest.raises(meshstore.Unavailable) as raised:
         meshstore.connect(cluster.url + "/?deadline=200ms")
+    assert raised.value.cause == "UNREACHABLE"

@@ -1,6 +1,7 @@
 """Envelopes, relays, topics, purging, and engines of meshes with the same node names."""
 
 import pickle
+from dataclasses import replace
 from datetime import datetime, timedelta, timezone
 
 import pytest
@@ -36,6 +37,21 @@ def test_an_envelope_stays_with_its_message_until_the_hop_limit(db, first, secon
     [dead] = second.dead_letters()
     assert (dead.message.content, dead.envelope.hops, dead.envelope.headers["b"]) == (b"two", 3, "3")
     assert {dead} == {pickle.loads(pickle.dumps(dead))}
+
+
+def test_gets_lists_and_watches_show_the_envelope(db: meshstore.Client, name: str) -> None:
+    envelope = Envelope(headers={"tenant": "acme"}, correlation_id="7")
+    with db.messages.watch(receiver=name) as changes:
+        sent = db.mailbox("o").send(name, "one", envelope=envelope)
+        assert changes.next(timeout=30).value.envelope == envelope
+    assert db.messages.get(sent.id).envelope == envelope
+    assert [message.envelope for message in db.messages.find(receiver=name)] == [envelope]
+    assert pickle.loads(pickle.dumps(db.mailbox(name).next().message)).envelope == envelope
+
+    for content in (b"small", bytes(2 << 20)):
+        changed = replace(db.messages.get(sent.id), content=content)
+        db.messages.put(changed)
+        assert db.messages.get(sent.id) == changed
 
 
 def test_large_content_is_relayed_and_forwarded(db, first, second, name):

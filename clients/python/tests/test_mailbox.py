@@ -1,4 +1,5 @@
 import asyncio
+import pickle
 import random
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -63,7 +64,7 @@ def test_a_commit_acknowledges_sends_and_writes_all_or_nothing(db, inbox, sender
         writes.put("config", name, {"n": 1}).put("node_states", name, [2]).delete("routes", name)
         return delivery.commit(send=[Outgoing(sender.name, "invoice", id=name)], writes=writes)
 
-    with pytest.raises(meshstore.ConditionFailed, match="still have the claims"):
+    with pytest.raises(meshstore.ConditionFailed):
         commit(0)
     assert (db.state.get(name), sender.status().depth, inbox.status().claimed) == (b"open", 0, 1)
 
@@ -128,7 +129,8 @@ def test_settings_and_a_full_mailbox(meshstore_client):
     db.mailbox("a").send("small", "1")
     with pytest.raises(meshstore.QuotaExceeded, match="small") as full:
         db.mailbox("a").send("small", "2")
-    assert full.value.retry_after is None
+    assert (full.value.cause, full.value.retry_after) == ("MAILBOX_FULL", None)
+    assert pickle.loads(pickle.dumps(full.value)).cause == "MAILBOX_FULL"
 
 
 def test_large_content_is_fetched(db, inbox, name):

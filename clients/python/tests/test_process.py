@@ -133,3 +133,11 @@ def test_a_module_for_another_platform_is_explained(python, tmp_path):
     shutil.copytree(Path(meshstore.__file__).parent, tmp_path / "meshstore", ignore=shutil.ignore_patterns("*.so"))
     (tmp_path / "meshstore/_native.abi3.so").write_bytes(b"\xcf\xfa\xed\xfe" + bytes(100))
     assert "has no native module for Linux" in python("").communicate(timeout=30)[1]
+
+
+def test_an_unknown_option_is_refused_by_name() -> None:
+    with pytest.raises(meshstore.InvalidArgument) as raised:
+        meshstore.connect(lazy=True, dates="written")
+    assert raised.value.field == "dates"
+    with pytest.raises(meshstore.InvalidArgument, match="strict_namespaces"):
+        meshstore.connect("meshstore://127.0.0.1/?strict_namespaces=true", lazy=True)

@@ -67,6 +67,7 @@ def test_a_quota_says_when_to_try_again(secure):
             [billing.collections().to_list() for _ in range(20)]
     finally:
         admin.call("Policy/DeleteQuota", {"of": "service/billing"})
+    assert raised.value.cause == "QUOTA"
     assert 0 < raised.value.retry_after <= 1
 
 

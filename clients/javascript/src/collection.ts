@@ -25,7 +25,7 @@ import { Broker, CollectionSettingsSchema, type TypedField } from './generated/m
 import { flag, listOf, nonEmptyText, positive, text, uint32, uint64 } from './input.js';
 import { expressionJson, filterJson, jsonObject, updateJson, type JsonText } from './json.js';
 import { pages, resultsOf, type PageRequest } from './pages.js';
-import { LINEARIZABLE, modification, projection, sort, type CollectionName } from './requests.js';
+import { modification, projection, sort, type CollectionName } from './requests.js';
 import * as results from './results.js';
 import type { Scope } from './scope.js';
 import { Transactions } from './transactions.js';
@@ -72,7 +72,7 @@ export class Collection<T extends object = Record<string, unknown>> {
         schemaJson: schema,
         schemaHintJson: schemaHint,
         indexes: indexes && { indexes },
-        settings: await this.#completeLimits(scope, limits),
+        settings: Object.keys(limits).length > 0 ? limits : undefined,
         updateMask: CollectionSettingsSchema.fields
           .filter((field) => field.localName in limits)
           .map(({ name }) => name),
@@ -365,13 +365,6 @@ export class Collection<T extends object = Record<string, unknown>> {
    */
   #computing(options: Abortable): Scope {
     return this.#scope.until(options).with({ dates: this.#scope.settings.dates ?? 'declared' });
-  }
-
-  /** An older leader ignores the update mask, so omitted limits are filled in with their current values. */
-  async #completeLimits(scope: Scope, limits: object): Promise<object | undefined> {
-    if (Object.keys(limits).length === 0) return undefined;
-    const present = await unlessMissing(scope.call(method.showCollection, { ...this.#collection, read: LINEARIZABLE }));
-    return { ...present?.collection?.settings, ...limits };
   }
 
   async #insert(documentsJson: string[], options: AbortableOrIndex): Promise<string[]> {

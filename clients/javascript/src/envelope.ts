@@ -2,7 +2,8 @@
 
 import type { MessageInitShape } from '@bufbuild/protobuf';
 
-import type { Envelope as EnvelopeMessage, MailSchema } from './generated/meshstore/v1/mailbox_pb.js';
+import type { MailSchema } from './generated/meshstore/v1/mailbox_pb.js';
+import type { Envelope as EnvelopeMessage } from './generated/meshstore/v1/mesh_pb.js';
 import { between, nonEmptyText, nonNegative, object, positive, text, type Check, type Checked } from './input.js';
 import { date } from './results.js';
 

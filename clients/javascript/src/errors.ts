@@ -4,8 +4,26 @@ import { fromBinary } from '@bufbuild/protobuf';
 
 import { BadRequestSchema, ErrorInfoSchema, ResourceInfoSchema } from './generated/google/rpc/details_pb.js';
 
-/** Machine-readable error details: `field`, `rule`, `kind`, `name`, `retry_after_ms` and others. */
-export type Details = Readonly<Record<string, string>>;
+const CAUSES = [
+  'NO_LEADER',
+  'NOT_LEADER',
+  'NO_QUORUM',
+  'STOPPING',
+  'STARTING',
+  'UNKNOWN_CALL',
+  'UNREACHABLE',
+  'OVERLOADED',
+  'DISK_FULL',
+  'QUOTA',
+  'MAILBOX_FULL',
+  'LOCK_HELD',
+] as const;
+
+/** Narrows down an `Unavailable`, a `QuotaExceeded` or a `DeadlineExceeded`. */
+export type Cause = (typeof CAUSES)[number];
+
+/** Machine-readable error details: `cause`, `field`, `rule`, `kind`, `name`, `retry_after_ms` and others. */
+export type Details = Readonly<Record<string, string> & { cause?: Cause }>;
 
 /** The uniqueness violation that an insert or an update caused. */
 export interface Duplicate {
@@ -196,7 +214,8 @@ export function fromStatus(message: string, encoded: Iterable<readonly [string, 
   for (const [type, bytes] of encoded) {
     if (type.endsWith(ErrorInfoSchema.typeName)) {
       const { reason, metadata } = fromBinary(ErrorInfoSchema, bytes);
-      Object.assign(details, metadata, { reason });
+      const { cause, ...others } = metadata;
+      Object.assign(details, others, { reason }, CAUSES.some((known) => known === cause) && { cause });
     } else if (type.endsWith(BadRequestSchema.typeName)) {
       const [violation] = fromBinary(BadRequestSchema, bytes).fieldViolations;
       Object.assign(details, violation && { field: violation.field, rule: violation.description });

@@ -32,19 +32,11 @@ export type * from './consumer.js';
 export type { CollectionInfo, Declaration, DocumentIndex, GrantOptions, Permission } from './declarations.js';
 export type * from './documents.js';
 export type { Envelope, EnvelopeOptions, HopOptions } from './envelope.js';
-export type { Duplicate } from './errors.js';
+export type { Cause, Details, Duplicate } from './errors.js';
 export type { Identity } from './identity.js';
 export type { Lease } from './leases.js';
 export type * from './locks.js';
-export type {
-  ForwardOptions,
-  OutgoingMessage,
-  Publication,
-  Published,
-  PublishOptions,
-  SendOptions,
-  Sent,
-} from './mail.js';
+export type { ForwardOptions, OutgoingMessage, Publication, PublishOptions, SendOptions, Sent } from './mail.js';
 export type * from './mailbox.js';
 export type { Namespace, WatchKeysOptions } from './namespace.js';
 export type { Namespaces } from './namespaces.js';
@@ -52,7 +44,7 @@ export type { ClusterOptions, Config, DatabaseOptions, Options, Tls, TlsFiles } 
 export type { Reply, ReplyOptions, RequestOptions } from './request-reply.js';
 export type { Handler, HandlerContext, RunOptions, Undeliverable } from './run/options.js';
 export type { RunStatus } from './run/status.js';
-export type { CallOptions, Place, Storage } from './storage.js';
+export type { CallOptions, Storage } from './storage.js';
 export type { Transactions } from './transactions.js';
 export type * from './types.js';
 export type { Change, Watch, WatchOptions } from './watch.js';

@@ -95,7 +95,7 @@ export class Lock {
     const { scope, waitMs } = this.#scope.forCall(options, { waitMs: between(1, LONGEST_TIMER_MS) });
     const timeout = new AbortController();
     const giveUp = (): void => {
-      const details = { waiting_for: `the lock ${this.name}`, may_have_applied: 'false' };
+      const details = { waiting_for: `the lock ${this.name}`, may_have_applied: 'false', cause: 'LOCK_HELD' } as const;
       timeout.abort(
         new DeadlineExceeded(`deadline of ${waitMs} ms passed, waiting for the lock ${this.name}`, details),
       );

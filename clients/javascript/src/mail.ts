@@ -3,7 +3,7 @@
 import type { MessageInitShape } from '@bufbuild/protobuf';
 
 import { ENVELOPE, envelopeFields, HOP, type EnvelopeOptions, type HopOptions } from './envelope.js';
-import { Mailbox as Service, type MailReceipt, type MailSchema } from './generated/meshstore/v1/mailbox_pb.js';
+import { Mailbox as Service, type MailSchema } from './generated/meshstore/v1/mailbox_pb.js';
 import { bytes, members, nonEmptyText, required, text, type Checked } from './input.js';
 import type { Claim } from './receiver.js';
 import type { Scope } from './scope.js';
@@ -37,17 +37,13 @@ export interface Publication extends PublishOptions {
   content: Uint8Array | string;
 }
 
-/** The result of sending a message. */
+/** The result of sending or publishing a message. */
 export interface Sent {
-  /** The message's id. For a duplicate, the id of the original message. */
+  /** The message's id. For a duplicate, the id of the original message. The ids of a publication's copies begin with it. */
   id: string;
   duplicate: boolean;
   revision: bigint;
-}
-
-/** The result of a publication. The ids of the subscribers' copies begin with `id`. */
-export interface Published extends Sent {
-  /** How many subscribers got it. */
+  /** How many subscribers got a publication. */
   subscribers: number;
   /** How many subscribers missed it, because their mailboxes were full. */
   missed: number;
@@ -62,34 +58,17 @@ interface MailTransaction {
   mail: Mail[];
 }
 
-/** The result of sending a `Mail`. Only the Commit RPC reports subscribers. */
-type Receipt = Pick<MailReceipt, 'id' | 'duplicate'> & Partial<Pick<MailReceipt, 'subscribers' | 'missed'>>;
-
 export const FORWARD = { ...HOP, dedupKey: text, id: text };
 export const SEND = { ...ENVELOPE, dedupKey: text, id: text };
 export const PUBLISH = { ...ENVELOPE, dedupKey: text };
 
-/** Commits a mail transaction. Plain messages use the Send or Ack RPC, which older nodes also support. */
-export async function commit(
-  transaction: MailTransaction,
-  scope: Scope,
-): Promise<{ revision: bigint; receipts: Receipt[] }> {
-  const { mailbox, claims, mail } = transaction;
-  if (!mail.every(isPlain)) return scope.call(method.commit, transaction);
-  const messages = mail.map(({ message, dedupKey }) => ({ message, dedupKey }));
-  const { revision, sent } = claims
-    ? await scope.call(method.ack, { mailbox, claims, send: messages })
-    : await scope.call(method.send, { messages });
-  return { revision, receipts: sent };
-}
-
-function isPlain({ envelope, delayMs, ttlMs, forwards }: Mail): boolean {
-  return !envelope && !delayMs && !ttlMs && !forwards;
-}
-
-export async function sendMail(mail: Mail[], scope: Scope): Promise<Sent[]> {
-  const { receipts, revision } = await commit({ mail }, scope);
-  return receipts.map((receipt) => sentOf(receipt, revision, scope));
+/** Commits a mail transaction. `sent` has one result for each of its messages. */
+export async function commit(transaction: MailTransaction, scope: Scope): Promise<{ revision: bigint; sent: Sent[] }> {
+  const { receipts, revision } = await scope.call(method.commit, transaction);
+  const sent = receipts.map(({ id, duplicate, subscribers, missed }) =>
+    scope.result({ id, duplicate, revision, subscribers, missed }),
+  );
+  return { revision, sent };
 }
 
 export function mailOf(from: string, to: string, content: Uint8Array | undefined, options: Checked<typeof SEND>): Mail {
@@ -117,16 +96,4 @@ export function outgoingMail(from: string, given: unknown, item: string): Mail {
 export function publishedMail(from: string, given: unknown, item: string): Mail {
   const { subject, content, ...options } = members(given, { ...PUBLISH, subject: nonEmptyText, content: bytes }, item);
   return publicationOf(from, required(subject, `${item}.subject`), required(content, `${item}.content`), options);
-}
-
-export function sentOf({ id, duplicate }: Receipt, revision: bigint, scope: Scope): Sent {
-  return scope.result({ id, duplicate, revision });
-}
-
-export function publishedOf(
-  { id, duplicate, subscribers = 0, missed = 0 }: Receipt,
-  revision: bigint,
-  scope: Scope,
-): Published {
-  return scope.result({ id, duplicate, revision, subscribers, missed });
 }

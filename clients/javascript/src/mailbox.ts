@@ -11,7 +11,6 @@ import {
   type MailboxStatus as StatusMessage,
   type Subscription as SubscriptionMessage,
 } from './generated/meshstore/v1/mailbox_pb.js';
-import type { GetMessageResponse } from './generated/meshstore/v1/mesh_pb.js';
 import {
   between,
   bytes,
@@ -38,15 +37,11 @@ import {
   publicationOf,
   PUBLISH,
   publishedMail,
-  publishedOf,
   SEND,
-  sendMail,
-  sentOf,
   type ForwardOptions,
   type Mail,
   type OutgoingMessage,
   type Publication,
-  type Published,
   type PublishOptions,
   type SendOptions,
   type Sent,
@@ -83,6 +78,7 @@ export interface Message {
   /** In whatever unit the sender uses; milliseconds since 1970 if the store has set it. */
   timestamp: bigint;
   arrivedAt: Date;
+  envelope: Envelope;
 }
 
 /** A claimed message to pass on, with its id, content and envelope. */
@@ -98,7 +94,7 @@ export interface Acknowledged {
   /** One for each message of `relay`, if that was given. */
   relayed?: Sent[];
   /** One for each publication of `publish`, if that was given. */
-  published?: Published[];
+  published?: Sent[];
 }
 
 export interface MailboxOptions {
@@ -158,6 +154,7 @@ export interface Subscription {
 /** A message that is no longer delivered. */
 export interface DeadLetter {
   message: Message;
+  /** Short for `message.envelope`. */
   envelope: Envelope;
   deliveryCount: number;
   reason: string;
@@ -297,13 +294,13 @@ export class Mailbox implements AsyncIterable<Delivery> {
   async send(to: string, content: Uint8Array | string, options: SendOptions & Abortable = {}): Promise<Sent> {
     const { scope, ...checked } = this.#scope.forCall(options, SEND);
     const mail = mailOf(this.name, nonEmptyText(to, 'to'), bytes(content, 'content'), checked);
-    return expected((await sendMail([mail], scope))[0]);
+    return expected((await commit({ mail: [mail] }, scope)).sent[0]);
   }
 
   /** Sends up to 1,000 messages from this mailbox's owner, all or none, in this order. */
   async sendMany(messages: readonly OutgoingMessage[], options: AbortableOrIndex = {}): Promise<Sent[]> {
     const mail = listOf((message, item) => outgoingMail(this.name, message, item))(messages, 'messages');
-    return sendMail(mail, this.#scope.until(options));
+    return (await commit({ mail }, this.#scope.until(options))).sent;
   }
 
   /**
@@ -330,12 +327,12 @@ export class Mailbox implements AsyncIterable<Delivery> {
     subject: string,
     content: Uint8Array | string,
     options: PublishOptions & { transactionId?: string } & Abortable = {},
-  ): Promise<Published> {
+  ): Promise<Sent> {
     return this.#scope.connection.writes.trackThrowing(options?.transactionId, async () => {
       const { scope, transactionId: id, ...checked } = this.#scope.forCall(options, { ...PUBLISH, transactionId });
       const mail = publicationOf(this.name, nonEmptyText(subject, 'subject'), bytes(content, 'content'), checked);
-      const { receipts, revision } = await commit({ mail: [mail] }, scope.with({ transactionId: id }));
-      return publishedOf(expected(receipts[0]), revision, scope);
+      const { sent } = await commit({ mail: [mail] }, scope.with({ transactionId: id }));
+      return expected(sent[0]);
     });
   }
 
@@ -424,10 +421,10 @@ export class Mailbox implements AsyncIterable<Delivery> {
       publish: listOf((message, item) => publishedMail(this.name, message, item)),
     });
     const mail = [...send, ...(relay ?? []), ...(publish ?? [])];
-    const { receipts, revision } = await settle(deliveries, commit({ ...this.#claims(deliveries), mail }, scope));
-    const sent = receipts.splice(0, send.length).map((receipt) => sentOf(receipt, revision, scope));
-    const relayed = relay && receipts.splice(0, relay.length).map((receipt) => sentOf(receipt, revision, scope));
-    const published = publish && receipts.map((receipt) => publishedOf(receipt, revision, scope));
+    const { sent: results, revision } = await settle(deliveries, commit({ ...this.#claims(deliveries), mail }, scope));
+    const sent = results.splice(0, send.length);
+    const relayed = relay && results.splice(0, relay.length);
+    const published = publish && results;
     return scope.result({ revision, sent, ...(relayed && { relayed }), ...(published && { published }) });
   }
 
@@ -463,12 +460,10 @@ export class Mailbox implements AsyncIterable<Delivery> {
       const scope = this.#scope.until(options);
       return pages(async (page) => {
         const { deadLetters, nextCursor } = await scope.call(method.listDeadLetters, { mailbox: this.name, page });
-        const items = deadLetters.map((letter) => ({
-          message: messageOf(letter, scope),
-          envelope: envelopeOf(letter.envelope),
-          deliveryCount: letter.deliveryCount,
-          reason: letter.reason,
-        }));
+        const items = deadLetters.map((letter) => {
+          const message = messageOf(letter, scope);
+          return { message, envelope: message.envelope, deliveryCount: letter.deliveryCount, reason: letter.reason };
+        });
         return { items, nextCursor };
       }, scope);
     });
@@ -569,6 +564,7 @@ export class Mailbox implements AsyncIterable<Delivery> {
  */
 export class Delivery {
   readonly message: Message;
+  /** Short for `message.envelope`. */
   readonly envelope: Envelope;
   /** How often the message has been delivered, including this delivery: 1 the first time. */
   readonly deliveryCount: number;
@@ -584,7 +580,7 @@ export class Delivery {
   /** @internal */
   constructor(mailbox: Mailbox, fields: DeliveryMessage, scope: Scope) {
     this.message = messageOf(fields, scope);
-    this.envelope = envelopeOf(fields.envelope);
+    this.envelope = this.message.envelope;
     this.deliveryCount = fields.deliveryCount;
     this.claimMs = Number(fields.claimMs);
     this.claim = scope.result({ id: this.message.id, token: fields.token });
@@ -670,8 +666,8 @@ export class Delivery {
 
   async #passOn(mail: Mail, scope: Scope): Promise<Sent> {
     const transaction = { mailbox: this.#mailbox.name, claims: [this.claim], mail: [mail] };
-    const { receipts, revision } = await settle([this], commit(transaction, withinTrace(scope, this)));
-    return sentOf(expected(receipts[0]), revision, scope);
+    const { sent } = await settle([this], commit(transaction, withinTrace(scope, this)));
+    return expected(sent[0]);
   }
 }
 
@@ -715,11 +711,21 @@ function subscriptionOf(stored: SubscriptionMessage): Subscription {
   };
 }
 
-function messageOf(stored: Pick<GetMessageResponse, 'message' | 'version'>, scope: Scope): Message {
+function messageOf(stored: Pick<DeliveryMessage, 'message' | 'version' | 'envelope'>, scope: Scope): Message {
   const { id, from, to, content, large, timestamp } = expected(stored.message);
   const arrivedAt = new Date(Number(expected(stored.version).updatedAtMs));
+  // Deliveries and dead letters have the envelope next to the message.
+  const envelope = envelopeOf(stored.envelope ?? stored.message?.envelope);
   // A copy, so that it is a plain `Uint8Array` on every backend, and does not keep the whole response in memory.
-  return scope.result({ id, from, to, ...(!large && { content: new Uint8Array(content) }), timestamp, arrivedAt });
+  return scope.result({
+    id,
+    from,
+    to,
+    ...(!large && { content: new Uint8Array(content) }),
+    timestamp,
+    arrivedAt,
+    envelope,
+  });
 }
 
 function statusOf(status: StatusMessage): MailboxStatus {

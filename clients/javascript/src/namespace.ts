@@ -27,7 +27,7 @@ export interface WatchKeysOptions extends WatchOptions {
 /**
  * The values of a namespace: JSON, or bytes as a `Uint8Array`. `T` is their declared type, and is not checked at run time.
  *
- * The first write creates the namespace. Until then it is empty, unless the store has the option `strictNamespaces`.
+ * The first write creates the namespace. Until then it is empty.
  */
 export class Namespace<T = unknown> {
   readonly name: string;

@@ -36,8 +36,6 @@ export interface TlsFiles {
 
 /** The options of every backend. */
 interface CommonOptions {
-  /** Reading, deleting from or indexing a namespace that does not exist fails with `NotFound`. Default: it reads as empty. */
-  strictNamespaces?: boolean;
   /**
    * Results have no `toJSON`, so a replacer of `JSON.stringify` sees each `bigint` and `Map`, and has to convert them.
    *
@@ -166,7 +164,7 @@ const deadlineMs = between(1, LONGEST_DEADLINE_MS);
 const poolSize = between(1, 1_000);
 const capacity = between(1, 2 ** 32 - 1);
 
-const COMMON = { backend: unchecked, strictNamespaces: flag, plainResults: flag };
+const COMMON = { backend: unchecked, plainResults: flag };
 
 function cluster(given: unknown): ClusterOptions {
   const checks = {

@@ -9,7 +9,6 @@ import type { Options } from './options.js';
 import { parser, type Parse } from './results.js';
 import { serializable } from './serializable.js';
 import type { Snapshot } from './snapshot.js';
-import { callStrictly } from './strict-namespaces.js';
 import type { Abortable, AbortableOrIndex, Dates, ScopeOptions } from './types.js';
 import type { Signals } from './waiting.js';
 
@@ -19,7 +18,7 @@ const dates = oneOf<Dates>({ written: 'written', declared: 'declared', none: 'no
 
 type Settings = CallContext &
   Pick<ScopeOptions, 'raw' | 'dates'> &
-  Pick<Options, 'strictNamespaces' | 'plainResults'> & { snapshot?: Snapshot };
+  Pick<Options, 'plainResults'> & { snapshot?: Snapshot };
 
 export class Scope {
   readonly connection: Connection;
@@ -70,7 +69,6 @@ export class Scope {
     request: MessageInitShape<I>,
   ): Promise<MessageShape<O>> {
     if (this.settings.snapshot) return this.settings.snapshot.read(this.connection, method, request, this.settings);
-    if (this.settings.strictNamespaces) return callStrictly(this.connection, method, request, this.settings);
     return this.connection.call(method, request, this.settings);
   }
 

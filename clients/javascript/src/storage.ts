@@ -28,9 +28,6 @@ export interface CallOptions extends t.ScopeOptions {
   namespace?: string;
 }
 
-/** @deprecated Released name of {@link CallOptions}. */
-export interface Place extends CallOptions {}
-
 type Values<T> = { data: Map<string, T>; metadata?: Map<string, t.Metadata>; errors?: Map<string, MeshstoreError> };
 
 /** The default service of a store in this process. A cluster takes it from the caller's credentials. */
@@ -388,6 +385,6 @@ export class Storage {
   }
 }
 
-function rootScope(backend: Backend, { strictNamespaces, plainResults }: Options): Scope {
-  return new Scope(new Connection(backend), { strictNamespaces, plainResults });
+function rootScope(backend: Backend, { plainResults }: Options): Scope {
+  return new Scope(new Connection(backend), { plainResults });
 }

@@ -19,7 +19,6 @@ export interface Outcome {
 interface TransactionWrites extends Outcome {
   sinceMs: number;
   pending: Set<Promise<unknown>>;
-  namespaces?: Set<string>;
 }
 
 export class WriteTracker {
@@ -47,11 +46,6 @@ export class WriteTracker {
     const tracked = this.#transactions.get(transactionId);
     while (tracked?.pending.size) await Promise.allSettled(tracked.pending);
     return tracked ?? { hasUnmetCondition: false };
-  }
-
-  /** The namespaces in which a transaction has written, and which therefore exist for it. Only `strictNamespaces` records them. */
-  namespacesOf(transactionId: string): Set<string> {
-    return (this.#trackedOf(transactionId).namespaces ??= new Set());
   }
 
   forget(transactionId: string): void {

@@ -59,6 +59,7 @@ describe.each(Object.keys(CLIENTS))('%s', (name) => {
     await waiters(1);
     await expect(lock.acquire({ waitMs: 50 })).rejects.toMatchObject({
       name: 'DeadlineExceeded',
+      details: { cause: 'LOCK_HELD' },
       mayHaveApplied: false,
     });
     stop.abort('enough');

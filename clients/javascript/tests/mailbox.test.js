@@ -93,7 +93,11 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
     expect(await storage.mailbox('small').settings()).toEqual(own);
     expect(await storage.mailboxes().settings()).toEqual({ maxDeliveries: 70, whenFull: 'dropOldest' });
     await sender.send('small', '1');
-    await expect(sender.send('small', '2')).rejects.toMatchObject({ name: 'QuotaExceeded', retryAfterMs: Infinity });
+    await expect(sender.send('small', '2')).rejects.toMatchObject({
+      name: 'QuotaExceeded',
+      retryAfterMs: Infinity,
+      details: { cause: 'MAILBOX_FULL' },
+    });
   });
 
   test('a wait outlasts the deadline of a call', { tags: 'second-tier' }, async () => {
@@ -294,6 +298,22 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
     const gone = { type: 'delete', key: old.id };
     expect(await take(watches[0], 3)).toMatchObject([{ key: old.id }, { type: 'set', key: fresh.id }, gone]);
     expect(await take(watches[1], 2)).toMatchObject([{ key: elsewhere.id, value: { to: 'elsewhere' } }, gone]);
+  });
+
+  test('a message has its envelope in watches, deliveries and dead letters', async () => {
+    const envelope = { headers: { tenant: 'acme' }, correlationId: '7', hops: 0 };
+    const watch = storage.mailboxes().watch({ to: 'enveloped' });
+    await watch.started;
+    await sender.send('enveloped', 'a', { headers: envelope.headers, correlationId: '7' });
+    const delivery = await storage.mailbox('enveloped').next();
+    await delivery.reject('unreadable');
+
+    const [live] = await take(watch, 1);
+    const [current] = await take(storage.mailboxes().watch({ to: 'enveloped', current: true }), 1);
+    const [dead] = await storage.mailbox('enveloped').deadLetters().toArray();
+    for (const message of [live.value, current.value, delivery.message, dead.message]) {
+      expect(message.envelope).toEqual(envelope);
+    }
   });
 
   test.each([

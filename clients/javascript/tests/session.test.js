@@ -73,8 +73,8 @@ test('a write that is never answered may have been applied', async () => {
   await expect(late.set('k', 1)).rejects.toMatchObject({ name: 'DeadlineExceeded', mayHaveApplied: true });
 });
 
-test('a call that older nodes lack is tried once at each address', async () => {
-  const counters = await values('older', { addresses: [...cluster.addresses, ...cluster.addresses] });
+test('a call that the nodes lack is tried once at each address', async () => {
+  const counters = await values('unknown', { addresses: [...cluster.addresses, ...cluster.addresses] });
   let refusalsLeft = 3;
   vi.stubGlobal('fetch', (url, request) => {
     const isLacking = url.endsWith('/Increment') && refusalsLeft-- > 0;
@@ -82,6 +82,7 @@ test('a call that older nodes lack is tried once at each address', async () => {
   });
   await expect(counters.increment('k')).rejects.toMatchObject({
     name: 'Unavailable',
+    details: { cause: 'UNKNOWN_CALL' },
     message: expect.stringContaining('upgrade'),
     mayHaveApplied: false,
   });

@@ -30,7 +30,7 @@ export function scopeOf(storage: Storage, argument: string, signal: AbortSignal 
   // Not `instanceof`, since the store may come from the other build of this package.
   const scope = (storage as Partial<Storage> | null | undefined)?._scope;
   if (!scope) throw invalid(argument, `must be a store that open has returned, not ${kindOf(storage)}`);
-  return scope.with({ strictNamespaces: false }).until({ signal });
+  return scope.until({ signal });
 }
 
 /** Reads all namespaces, or only the existing ones among `names`. */

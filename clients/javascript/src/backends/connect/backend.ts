@@ -52,7 +52,9 @@ export class ConnectBackend implements Backend {
       // A browser does not tell a page why a request has failed.
       const advice =
         "check the addresses, their certificates, and that [cors] in cluster.toml names this page's origin";
-      throw new Unavailable(`unavailable: no node can be reached; ${advice} (${error.message})`);
+      throw new Unavailable(`unavailable: no node can be reached; ${advice} (${error.message})`, {
+        cause: 'UNREACHABLE',
+      });
     }
     return new ConnectBackend(nodes);
   }

@@ -123,7 +123,7 @@ export class Nodes {
       headers['meshstore-fence-bin'] = encodeBinaryHeader(call.fence, FenceSchema);
     }
     const token = this.tokenSource();
-    const olderNodes = new Set<Node>();
+    const nodesWithoutCall = new Set<Node>();
     let silences = 0;
     for (let failures = 0; ; failures += 1) {
       call.signal?.throwIfAborted();
@@ -145,8 +145,8 @@ export class Nodes {
         if (token.refreshAfter(error)) continue;
         if (!isTransient(error)) throw finalError(error, call);
         call.mayHaveApplied ||= call.writes && error.mayHaveApplied;
-        if (isUnknownCall(thrown)) olderNodes.add(node);
-        if (olderNodes.size === this.count && !call.mayHaveApplied) throw error;
+        if (error.details.cause === 'UNKNOWN_CALL') nodesWithoutCall.add(node);
+        if (nodesWithoutCall.size === this.count && !call.mayHaveApplied) throw error;
         if (attempt.signal.aborted) silences += 1;
         if (!(error instanceof Conflict || error instanceof QuotaExceeded)) this.failOverFrom(node);
         await this.#waitForNextAttempt(error, call, failures);
@@ -175,9 +175,11 @@ export function errorAt({ url }: Node, thrown: unknown): MeshstoreError {
   if (thrown instanceof MeshstoreError) return thrown;
   const { code, rawMessage, details } = ConnectError.from(thrown);
   const encoded = details.flatMap((detail) => ('type' in detail ? [[detail.type, detail.value] as const] : []));
-  if (encoded.length > 0) return fromStatus(rawMessage, encoded);
-  if (isUnknownCall(thrown)) {
-    return new Unavailable(`unavailable: ${url} does not know this call; upgrade the nodes before the clients`);
+  if (encoded.length > 0) {
+    const error = fromStatus(rawMessage, encoded);
+    if (error.details.cause !== 'UNKNOWN_CALL') return error;
+    const advice = 'upgrade the nodes before the clients';
+    return new Unavailable(`unavailable: ${url} does not know this call; ${advice}`, error.details);
   }
   const message = `${url}: ${rawMessage}`;
   // Size limits and proxies refuse a request before it reaches a handler.
@@ -194,12 +196,6 @@ export function isTransient(error: MeshstoreError): boolean {
 
 export function isSessionExpired(error: unknown): boolean {
   return error instanceof MeshstoreError && error.details['reason'] === 'SESSION_EXPIRED';
-}
-
-/** The code alone is ambiguous: it is also used for a proxy's 404, which may be transient. */
-function isUnknownCall(thrown: unknown): boolean {
-  const { code, rawMessage } = ConnectError.from(thrown);
-  return code === Code.Unimplemented && rawMessage.startsWith('unknown method');
 }
 
 function firstSilenceMs(method: DescMethodUnary): number {

@@ -87,7 +87,7 @@ class IndexedDbBackend implements Database {
 
   refusal(error: unknown): MeshstoreError {
     return error instanceof DOMException && error.name === 'QuotaExceededError'
-      ? new QuotaExceeded('no room: the browser gives this site no more space')
+      ? new QuotaExceeded('no room: the browser gives this site no more space', { cause: 'DISK_FULL' })
       : new Unavailable('unavailable: IndexedDB has failed');
   }
 

@@ -35,8 +35,8 @@ const READ_HEAD = `
   local head, size = redis.call('HGET', records, ''), redis.call('HLEN', records)
   local ordered = redis.call('ZCARD', order)
   if size ~= ordered or (size > 0 and not head) then
-    if size == 0 and redis.call('ZSCORE', order, '') then return redis.error_reply('MISSING records') end
-    if ordered == 0 and head then return redis.error_reply('MISSING order') end
+    if size == 0 and redis.call('ZSCORE', order, '') then return redis.error_reply('NORECORDS the hash is missing') end
+    if ordered == 0 and head then return redis.error_reply('NOORDER the sorted set is missing') end
     return redis.error_reply('WRONGTYPE the two keys do not fit together')
   end
   head = head or '${EMPTY_HEAD}'`;
@@ -157,7 +157,7 @@ export class Redis implements Database {
 
   refusal(error: unknown): MeshstoreError | undefined {
     if (!(error instanceof this.#driver.ErrorReply) || TRANSIENT.test(error.message)) return undefined;
-    const [code = ''] = error.message.split(' ');
+    const code = codeOf(error);
     if (code === 'WRONGTYPE') return foreignData(`${this.#records} or ${this.#order}`);
     return refusalOf(this.name, REASONS[code] ?? 'other');
   }
@@ -170,8 +170,8 @@ export class Redis implements Database {
     try {
       return await this.#send(['EVAL', script, '2', this.#records, this.#order, ...parameters]);
     } catch (error) {
-      const isMissing = error instanceof this.#driver.ErrorReply && error.message.startsWith('MISSING');
-      throw isMissing ? await this.#missingKey(error.message.includes('order')) : error;
+      const code = error instanceof this.#driver.ErrorReply && codeOf(error);
+      throw code === 'NORECORDS' || code === 'NOORDER' ? await this.#missingKey(code === 'NOORDER') : error;
     }
   }
 
@@ -248,4 +248,9 @@ export class Redis implements Database {
 
 function disconnect(client: Client): void {
   if (client.isOpen) client.destroy();
+}
+
+/** The error code of a reply, which in Redis's protocol is its first word. */
+function codeOf(reply: Error): string {
+  return reply.message.split(' ')[0] ?? '';
 }

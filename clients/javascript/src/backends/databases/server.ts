@@ -28,7 +28,7 @@ export function refusalOf(backend: string, reason: Reason): MeshstoreError {
     case 'permission':
       return new PermissionDenied(`the user in url lacks a permission in ${backend}`);
     case 'full':
-      return new QuotaExceeded(`no room: ${backend} is full`);
+      return new QuotaExceeded(`no room: ${backend} is full`, { cause: 'DISK_FULL' });
     default:
       return new Unavailable(`unavailable: ${backend} has refused the request`);
   }

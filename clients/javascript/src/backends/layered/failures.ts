@@ -18,9 +18,10 @@ export function withOwnErrors(database: Database, secrets: readonly string[]): D
     } catch (error) {
       if (error instanceof MeshstoreError) throw error;
       const refusal = database.refusal(error);
-      const Class = refusal ? (refusal.constructor as typeof MeshstoreError) : ConnectionLost;
-      const reason = reasonOf(error, secrets);
-      throw new Class(`${refusal?.message ?? `unavailable: ${database.name} cannot be reached`}: ${reason}`);
+      const failure =
+        refusal ?? new ConnectionLost(`unavailable: ${database.name} cannot be reached`, { cause: 'UNREACHABLE' });
+      const Class = failure.constructor as typeof MeshstoreError;
+      throw new Class(`${failure.message}: ${reasonOf(error, secrets)}`, failure.details);
     }
   }
 

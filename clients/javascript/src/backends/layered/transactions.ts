@@ -43,6 +43,7 @@ export class Transactions {
     for (const id of this.#open.keys()) this.#endIfExpired(id);
     if (this.#open.size >= MAX_OPEN) {
       throw new QuotaExceeded(`no room: ${MAX_OPEN} transactions are open; commit or roll back some`, {
+        cause: 'OVERLOADED',
         retry_after_ms: '100',
       });
     }

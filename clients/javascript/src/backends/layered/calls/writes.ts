@@ -242,5 +242,5 @@ function alreadyExists(kind: string, name: string): AlreadyExists {
 
 function namespaceFull(namespace: string, limit: string): QuotaExceeded {
   const text = `storage capacity exceeded: the namespace ${namespace} may hold at most ${limit}`;
-  return new QuotaExceeded(`no room: ${text}`, { text, retry_after_ms: String(LONGEST_DEADLINE_MS) });
+  return new QuotaExceeded(`no room: ${text}`, { text, cause: 'QUOTA', retry_after_ms: String(LONGEST_DEADLINE_MS) });
 }

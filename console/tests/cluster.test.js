@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 
 import { alarms } from '../src/pages/cluster/alarms.ts';
-import { callStats, histogramBetween, parse, integerMetric } from '../src/pages/cluster/metrics.ts';
+import { callStats, histogramBetween, parse, integerMetric } from '../src/shell/metrics.ts';
 import { HOSTILE, expectSound, launch, open, picture, start, until } from './support/browser.js';
 
 let browser;
@@ -171,6 +171,15 @@ describe('Cluster', () => {
       ['plain', 'Node 1 verifies its storage', undefined],
       ['plain', 'The nodes run different versions', 'meshstore member list'],
     ]);
+  });
+
+  test('a leader that is not ready is told to hand over only if it has its quorum', () => {
+    const commandAt = (ageSeconds) => {
+      const metrics = parse(`meshstore_leader_id 1\nmeshstore_data_age_seconds ${ageSeconds}\n`);
+      const leader = { id: '1', health: 'unready', isVoter: true, role: 'leader', metrics };
+      return alarms({ members: [leader, { id: '2', health: 'ready', isVoter: true }] })[0].command;
+    };
+    expect([commandAt(0.05), commandAt(8)]).toEqual(['meshstore member transfer', 'meshstore status --watch']);
   });
 
   test('rates and latencies follow from two readings of the metrics', () => {

@@ -493,6 +493,15 @@ test('messages are found by sender and receiver', async () => {
   await expect(meshstore('message', 'get', 'm1')).rejects.toThrow('not found');
 });
 
+test('a message is shown with its envelope', async () => {
+  const message = { from: 'oslo', to: 'bergen' };
+  const envelope = { correlationId: 'c-17' };
+  await call('Mailbox/Commit', { mail: [{ message }, { message: { ...message, id: 'traced' }, envelope }] });
+  await visit('messages?from=oslo');
+  await see('c-17', row('traced'));
+  expect(await downloaded('JSON')).toContain('"envelope":{"correlation_id":"c-17"}');
+});
+
 test.each([
   ['state', 'state', 'put'],
   ['configuration', 'config', 'save'],

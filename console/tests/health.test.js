@@ -196,7 +196,7 @@ test('a link that flaps is shown as damped', async () => {
   await picture(page, 'health-damped');
 });
 
-test('a node without ShowHealth still shows presence and paths, and no mailbox of another mesh', async () => {
+test('a page that gets no health still shows presence and paths, and no mailbox of another mesh', async () => {
   await apply(cluster, chain('first', ['shared', 'unique']));
   await apply(cluster, chain('second', ['shared', 'own', 'other']));
   await new Engines(cluster, 'second', [['own', 'other']]).start(['own', 'other']);
@@ -205,7 +205,7 @@ test('a node without ShowHealth still shows presence and paths, and no mailbox o
   // The node responds as it does to every method that it lacks.
   await page.route('**/ShowHealth', (request) => request.continue({ url: `${request.request().url()}Unknown` }));
   await page.reload();
-  await page.getByText('runs an older release').waitFor();
+  await page.getByText('Health, backlogs and services are not shown').waitFor();
   await expectHealth(page, 'health unknown');
   await page.getByRole('list', { name: 'Hops' }).getByRole('link', { name: 'own' }).click();
   await eventually(() => page.locator('.mesh-mailbox').textContent()).toContain('Depth1');

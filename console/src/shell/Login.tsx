@@ -34,7 +34,7 @@ export function Login({ node }: { node: ConsoleNode }): JSX.Element {
       <h1>Log in to {node.cluster}</h1>
       {failure && (
         <Notice tone="bad" title="Not logged in">
-          {reasonIn(failure)}
+          {failure}
         </Notice>
       )}
       {!failure && node.loginRefusal && (
@@ -42,7 +42,7 @@ export function Login({ node }: { node: ConsoleNode }): JSX.Element {
           tone="warning"
           title={node.isLoginUndecided ? 'Your login cannot be checked now' : 'Your login has ended'}
         >
-          {reasonIn(node.loginRefusal)}
+          {node.loginRefusal}
         </Notice>
       )}
       {node.issuer && (
@@ -54,11 +54,6 @@ export function Login({ node }: { node: ConsoleNode }): JSX.Element {
       <TokenForm node={node} isPrimary={!node.issuer} />
     </div>
   );
-}
-
-/** A node's message without its kind, which the title of the notice already gives. */
-function reasonIn(message: string): string {
-  return message.replace(/^(not authenticated|unavailable): /, '');
 }
 
 function ProviderButton({ node, issuer }: { node: ConsoleNode; issuer: string }): JSX.Element {

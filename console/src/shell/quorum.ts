@@ -1,20 +1,20 @@
 // Whether the current node is in contact with a quorum. Without one, reads and writes only time out.
 
+import { isCutOff, parse } from './metrics';
 import { currentNode, switchToReadyNode } from './nodes';
 import { Observable } from './observable';
 
 const POLL_INTERVAL_MS = 1_000;
 const TIMEOUT_MS = 5_000;
 
-/** The reasons of `/readyz` that mean that the node has lost contact with the quorum, or with the leader. */
-const NO_QUORUM = /no quorum|the last known leader/;
-
 export const lacksQuorum = new Observable(false);
 
-/** Asks `/readyz`, which needs no login and responds at once. */
+/** Asks `/readyz`, which responds at once, and only if that fails the metrics, which tell why. Neither needs a login. */
 async function reportsNoQuorum(url: string): Promise<boolean> {
-  const response = await fetch(`${url}/readyz`, { cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT_MS) });
-  return NO_QUORUM.test(await response.text()) && !response.ok;
+  const request = { cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT_MS) } as const;
+  if ((await fetch(`${url}/readyz`, request)).ok) return false;
+  const response = await fetch(`${url}/metrics`, request);
+  return response.ok && isCutOff(parse(await response.text()));
 }
 
 async function checkQuorum(): Promise<void> {

@@ -7,7 +7,7 @@ import { duration, time } from '../../format';
 import { Observable, useObservable } from '../../shell/observable';
 import { Chart } from './Chart';
 import { Fact } from './Fact';
-import { callStats, type Access, type CallStats } from './metrics';
+import { callStats, type Access, type CallStats } from '../../shell/metrics';
 import { probes } from './probes';
 
 const HISTORY_SECONDS = 300;

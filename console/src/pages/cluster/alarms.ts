@@ -2,7 +2,7 @@
 
 import { bytes } from '../../format';
 import type { Member, Overview } from './members';
-import { integerMetric } from './metrics';
+import { integerMetric, isCutOff } from '../../shell/metrics';
 import { toSentence } from './sentences';
 
 export interface Alarm {
@@ -74,8 +74,9 @@ function unreachableAlarm({ id }: Member): Alarm {
   };
 }
 
-function notReadyAlarm({ id, reason = '', role }: Member): Alarm {
-  const isSlowLeader = role === 'leader' && /^(the disk|applying)/.test(reason);
+function notReadyAlarm({ id, reason = '', role, metrics }: Member): Alarm {
+  // A leader that has its quorum and the right data can only be held up by its disk, or by applying entries.
+  const isSlowLeader = role === 'leader' && !isCutOff(metrics) && !integerMetric(metrics, 'state_diverged');
   return {
     tone: 'warning',
     title: `Node ${id} is not ready`,

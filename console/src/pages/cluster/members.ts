@@ -1,7 +1,7 @@
 // Merges what is known of each member: its own status, its metrics, and the leader's view of it.
 
 import type { ListMembersResponse, StatusResponse } from '../../generated/meshstore/v1/cluster_pb';
-import { integerMetric } from './metrics';
+import { integerMetric } from '../../shell/metrics';
 import type { Probe } from './probes';
 
 /** `indirect`: the browser has never reached the node, but the leader does. */

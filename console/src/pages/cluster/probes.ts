@@ -8,7 +8,7 @@ import { Cluster, type StatusResponse } from '../../generated/meshstore/v1/clust
 import { client } from '../../shell/api';
 import { currentNode, fetchNode, hasAccess } from '../../shell/nodes';
 import { Observable, useObservable } from '../../shell/observable';
-import { histogramBetween, parse, type Histogram, type Metrics } from './metrics';
+import { histogramBetween, parse, type Histogram, type Metrics } from '../../shell/metrics';
 
 /** A node that hangs counts as silent after at most `READINESS_INTERVAL_MS + SILENT_AFTER_MS`; a dead one at the next poll. */
 const READINESS_INTERVAL_MS = 400;
@@ -85,7 +85,8 @@ async function checkReadiness(url: string, update: UpdateProbe): Promise<void> {
   const silenceTimer = setTimeout(() => update({ readiness: 'silent' }), SILENT_AFTER_MS);
   try {
     const { ok, text } = await get(`${url}/readyz`);
-    const reason = ok ? undefined : text.replace(/^not ready: /, '').trim();
+    // The body has the form `STATE: REASON`.
+    const reason = ok ? undefined : text.slice(text.indexOf(':') + 1).trim();
     update({ readiness: ok ? 'ready' : 'unready', reason, lastSeenAtMs: Date.now() });
   } catch {
     update({ readiness: 'silent' });

@@ -109,7 +109,7 @@ function Cell({ column, item, json }: { column: GridColumn; item: Item; json?: s
   if (json === undefined) return null;
   if (column.part === 'key') return <code title={item.key}>{item.key}</code>;
   if (column.part === 'content') return <BriefContent content={item.content} />;
-  if (column.part === 'envelope' && typeOf(json) === 'string') {
+  if (column.part === 'attribute' && typeOf(json) === 'string') {
     return <a href={hrefWithQuery({ [column.title]: unquote(json) })}>{unquote(json)}</a>;
   }
   return <Brief json={json} />;

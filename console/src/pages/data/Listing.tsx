@@ -163,12 +163,12 @@ function Tools(props: ListingProps & { onAdded: OnAdded; refresh: () => void }):
 }
 
 function Card(props: { item: Item; isDeleted: boolean; children: ComponentChildren }): JSX.Element {
-  const { key, envelope, version, revision, updatedAtMs, content } = props.item;
+  const { key, attributes, version, revision, updatedAtMs, content } = props.item;
   return (
     <article class={props.isDeleted ? 'card data-card data-deleted' : 'card data-card'} aria-label={key}>
       <div class="row">
         <code class="data-key">{key}</code>
-        {envelope?.map(([name, json]) => (
+        {attributes?.map(([name, json]) => (
           <span key={name}>
             <span class="quiet">{name}</span> <Brief json={json} />
           </span>

@@ -126,10 +126,7 @@ function CollectionSizes({ rows }: { rows: SizedCollection[] }): JSX.Element {
       ))}
       <BySize noun="collection" rows={rows} columns={COLLECTION_COLUMNS} />
       {rows.some(({ size }) => !size.dayAgo) && (
-        <p class="quiet">
-          Sizes are recorded daily, from feature level 13 of the cluster on. The first migration or{' '}
-          <code>meshstore data retention set</code> raises the cluster to that level.
-        </p>
+        <p class="quiet">Sizes are recorded daily, so growth is shown from the second day on.</p>
       )}
     </>
   );

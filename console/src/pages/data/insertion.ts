@@ -1,8 +1,9 @@
 // Inserts the documents of a file in batches.
 
-import { Code, ConnectError } from '@connectrpc/connect';
+import { ConnectError } from '@connectrpc/connect';
 
 import { count, pluralize } from '../../format';
+import { BadRequestSchema } from '../../generated/google/rpc/details_pb';
 import type { InsertResult } from '../../generated/meshstore/v1/broker_pb';
 import type { FileDocument } from './notation';
 
@@ -44,17 +45,21 @@ export class Insertion {
       );
       this.done += part.length;
     } catch (thrown) {
-      const { code, rawMessage } = ConnectError.from(thrown);
+      const error = ConnectError.from(thrown);
       // With their index entries the documents may be too much for one transaction.
-      const isTooLarge = code === Code.InvalidArgument && /^invalid (documents|transaction):/.test(rawMessage);
-      if (isTooLarge && part.length > 1) {
+      if (isTooLarge(error) && part.length > 1) {
         this.partDocuments = Math.ceil(part.length / 2);
         return this.sendNextPart(insert);
       }
       throw new ConnectError(
-        `${this.summary}. Stopped at lines ${part[0]?.line} to ${part.at(-1)?.line}: ${rawMessage}`,
-        code,
+        `${this.summary}. Stopped at lines ${part[0]?.line} to ${part.at(-1)?.line}: ${error.rawMessage}`,
+        error.code,
       );
     }
   }
+}
+
+function isTooLarge(error: ConnectError): boolean {
+  const violations = error.findDetails(BadRequestSchema).flatMap(({ fieldViolations }) => fieldViolations);
+  return violations.some(({ field }) => field === 'documents' || field === 'transaction');
 }

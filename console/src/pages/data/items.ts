@@ -21,7 +21,7 @@ export interface Item {
   updatedAtMs: bigint;
   lease?: bigint;
   /** Additional attributes, such as the sender of a message, as pairs of name and JSON text. */
-  envelope?: [string, string][];
+  attributes?: [string, string][];
 }
 
 export interface ItemPage {
@@ -79,16 +79,16 @@ function contentJson(content: Content): string {
 }
 
 /** An item as a JSON object, for a download. */
-export function itemJson({ noun }: Source, { key, envelope = [], content }: Item): string {
+export function itemJson({ noun }: Source, { key, attributes = [], content }: Item): string {
   if (noun === 'document') return contentJson(content);
   const keyName = noun === 'message' ? 'id' : 'key';
   const contentName = noun === 'message' ? 'content' : 'value';
-  return objectOf([[keyName, JSON.stringify(key)], ...envelope, [contentName, contentJson(content)]]);
+  return objectOf([[keyName, JSON.stringify(key)], ...attributes, [contentName, contentJson(content)]]);
 }
 
 export interface GridColumn {
   title: string;
-  part: 'key' | 'envelope' | 'member' | 'content';
+  part: 'key' | 'attribute' | 'member' | 'content';
   /** The JSON text in a row; `undefined` if the item has none. */
   json: (row: number) => string | undefined;
 }
@@ -102,8 +102,9 @@ export function gridColumns(source: Source, items: Item[]): GridColumn[] {
   const names = new Set(spread.flatMap((row) => [...(row?.keys() ?? [])]));
   if (source.noun === 'document') names.delete(source.keyName);
   const key: GridColumn = { title: source.keyName, part: 'key', json: (row) => JSON.stringify(items[row]?.key) };
-  const envelope = (items[0]?.envelope ?? []).map(([title], index): GridColumn => {
-    return { title, part: 'envelope', json: (row) => items[row]?.envelope?.[index]?.[1] };
+  const attributeRows = items.map((item) => new Map(item.attributes));
+  const attributes = [...new Set(attributeRows.flatMap((row) => [...row.keys()]))].map((title): GridColumn => {
+    return { title, part: 'attribute', json: (row) => attributeRows[row]?.get(title) };
   });
   const inner = [...names].map((title): GridColumn => ({
     title,
@@ -115,5 +116,5 @@ export function gridColumns(source: Source, items: Item[]): GridColumn[] {
     part: 'content',
     json: (row) => (spread[row] ? undefined : items[row] && contentJson(items[row].content)),
   };
-  return [key, ...envelope, ...inner, ...(spread.includes(undefined) ? [whole] : [])];
+  return [key, ...attributes, ...inner, ...(spread.includes(undefined) ? [whole] : [])];
 }

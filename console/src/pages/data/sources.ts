@@ -1,13 +1,14 @@
 // The calls that create, read, replace and delete each kind of item. Every change is conditional on the revision that
 // was read.
 
-import type { MessageInitShape } from '@bufbuild/protobuf';
+import { toJsonString, type MessageInitShape } from '@bufbuild/protobuf';
 import { Code, ConnectError } from '@connectrpc/connect';
 
 import { shellQuote } from '../../format';
 import { Broker, type Document } from '../../generated/meshstore/v1/broker_pb';
 import type { Version } from '../../generated/meshstore/v1/common_pb';
 import {
+  EnvelopeSchema,
   Mesh,
   type ChangeSchema,
   type GetMessageResponse,
@@ -130,16 +131,18 @@ const putState = (key: string, text: string): Change => ({
 const saveConfig = (key: string, json: string): Change => ({ change: { case: 'saveConfig', value: { key, json } } });
 
 export function messageItem({ message, version }: Pick<GetMessageResponse, 'message' | 'version'>): Item {
-  const { id, from, to, timestamp, content, large } = required(message);
+  const { id, from, to, timestamp, content, large, envelope } = required(message);
+  const attributes: Item['attributes'] = [
+    ['from', JSON.stringify(from)],
+    ['to', JSON.stringify(to)],
+    ['timestamp', String(timestamp)],
+  ];
+  if (envelope) attributes.push(['envelope', toJsonString(EnvelopeSchema, envelope, { useProtoFieldName: true })]);
   const command = `meshstore message get ${shellQuote(id)} --output FILE`;
   return {
     key: id,
     content: large ? { kind: 'large', size: large.size, command } : contentOf(content),
-    envelope: [
-      ['from', JSON.stringify(from)],
-      ['to', JSON.stringify(to)],
-      ['timestamp', String(timestamp)],
-    ],
+    attributes,
     ...versionFields(version),
   };
 }

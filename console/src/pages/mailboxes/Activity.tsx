@@ -1,7 +1,6 @@
 // Consumer counts and rates. Only the leader knows them, so they are fetched separately from the message counts, which
 // can be shown without them.
 
-import { Code } from '@connectrpc/connect';
 import type { JSX } from 'preact';
 
 import { count, rounded } from '../../format';
@@ -43,10 +42,9 @@ export function activityFiguresOf(mailbox: string, activity: Activity | undefine
 /** Says why there are no figures. */
 export function ActivityFailure({ read: { error } }: { read: Read<Activity> }): JSX.Element | null {
   if (!error) return null;
-  const reason = error.code === Code.Unimplemented ? 'the leader runs an older version' : error.rawMessage;
   return (
     <p class="quiet mailbox-name" role="status">
-      Consumers and rates are not available: {reason}
+      Consumers and rates are not available: {error.rawMessage}
     </p>
   );
 }

@@ -3,7 +3,7 @@
 import type { JSX } from 'preact';
 
 import { count, time } from '../../format';
-import type { Envelope } from '../../generated/meshstore/v1/mailbox_pb';
+import type { Envelope } from '../../generated/meshstore/v1/mesh_pb';
 
 /** The latest time that a `Date` can hold. A sender may set a later expiry. */
 const LATEST_DATE_MS = 8_640_000_000_000_000n;

@@ -1,7 +1,5 @@
 // What the store knows about a mesh beyond its graph: its health, and each node's address, absence, backlog and services.
 
-import { Code } from '@connectrpc/connect';
-
 import {
   NodeHealth_State,
   Presence,
@@ -79,11 +77,6 @@ export function useHealth({ meshId, nodeCount, history, isPast }: HealthQuery): 
   };
   const everyMs = isPast ? undefined : Math.max(MIN_INTERVAL_MS, INTERVAL_PER_NODE_MS * nodeCount);
   return useRead(fetcher, [meshId], { everyMs, reloadOn: history });
-}
-
-/** Whether the node runs a release that does not report health. The page may fail over to one during an upgrade. */
-export function isUnsupported({ error }: Read<unknown>): boolean {
-  return error?.code === Code.Unimplemented;
 }
 
 /**

@@ -14,7 +14,7 @@ import type { MeshInfo } from '../../generated/meshstore/v1/topology_pb';
 import { isTransient } from '../../shell/api';
 import type { Read } from '../../shell/read';
 import { hrefOf, navigate, type Route } from '../../shell/route';
-import { isUnsupported, useHealth, type MeshHealth } from './health';
+import { useHealth, type MeshHealth } from './health';
 import { pendingStepsOf, stateAt, useHistory, type Step } from './history';
 import { Lists } from './Lists';
 import { MeshMap } from './MeshMap';
@@ -115,9 +115,7 @@ function Stage({ history, meshId, health, query }: StageProps): JSX.Element {
     <>
       {health.error && !isTransient(health.error) && !scene.step && (
         <Notice tone="warning" title="Health, backlogs and services are not shown">
-          {isUnsupported(health)
-            ? 'The node that this page is connected to runs an older release. Upgrade it, and reload the page.'
-            : health.error.rawMessage}
+          {health.error.rawMessage}
         </Notice>
       )}
       {scene.graphError && (

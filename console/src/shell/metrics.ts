@@ -15,6 +15,9 @@ export interface CallStats {
   p99Ms: number | null;
 }
 
+/** Several heartbeats, so that a node that is in contact never reaches it. */
+const MAX_DATA_AGE_SECONDS = 1;
+
 export function parse(text: string): Metrics {
   const lines = text.split('\n').filter((line) => line && !line.startsWith('#'));
   return new Map(
@@ -28,6 +31,12 @@ export function parse(text: string): Metrics {
 export function integerMetric(metrics: Metrics | undefined, name: string): bigint | undefined {
   const text = metrics?.get(`meshstore_${name}`);
   return text && /^\d+$/.test(text) ? BigInt(text) : undefined;
+}
+
+/** Whether a node knows no leader, or has not heard from its leader or, as the leader, from a quorum. */
+export function isCutOff(metrics: Metrics | undefined): boolean {
+  const dataAgeSeconds = Number(metrics?.get('meshstore_data_age_seconds') ?? 0);
+  return integerMetric(metrics, 'leader_id') === 0n || dataAgeSeconds > MAX_DATA_AGE_SECONDS;
 }
 
 /** The histogram of the calls between two scrapes of one node; `undefined` after a counter reset (a restart). */

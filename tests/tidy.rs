@@ -1,5 +1,6 @@
 //! Checks the house rules that the compiler does not: which module may import which, where each crate may be used, how
-//! modules are laid out, and that no unfinished code is merged. Every message names file, line and rule.
+//! modules are laid out, that no code depends on the wording of an error, and that no unfinished code is merged. Every message names
+//! file, line and rule.
 //!
 //! Paths are found in the text: comments and strings are blanked out, and `use` trees are expanded. Everything from the first
 //! unit test of a file on is ignored, since tests may use what they like.
@@ -10,6 +11,8 @@ use std::{
     fs,
     path::{Path, PathBuf},
 };
+
+use regex::Regex;
 
 /// Paths and the only files or folders that may use them. The manifests define the dependencies between crates, which cargo enforces;
 /// these are the finer rules.
@@ -113,6 +116,34 @@ const DOMAIN_MODULES: &[&str] = &[
     "write",
 ];
 
+/// Ways to branch on the wording of an error, by the extension of the source files. Programs use its variant and its cause.
+const WORDING_TESTS: &[(&str, &str)] = &[
+    ("rs", r"\b(reason|rule|waiting_for|detail|alarm|message\(\))\.(contains|\w+_with|strip_\w+|trim_\w+_matches)\("),
+    ("rs", r"\b(error|fault|status|refusal)\.to_string\(\)\.(contains|\w+_with|strip_\w+)\("),
+    ("rs", r"\bmessage\(\) [!=]=|\bif (reason|rule|waiting_for|detail) [!=]= .*=>|\.\. \} if (reason|rule) [!=]="),
+    ("go", r"strings\.(Contains|HasPrefix|HasSuffix|Cut\w*)\([\w.()]*(Error\(\)|[Mm]essage(\(\))?|[Rr]eason),"),
+    ("py", r"\bin str\((error|exception)\)|\bstr\((error|exception)\)\.(starts|ends)with\("),
+    ("ts", r"\b(message|rawMessage|reason)\.(includes|startsWith|endsWith|match)\(|\.test\([\w.]*(essage|reason)\)"),
+];
+/// Where those are looked for.
+const PRODUCT_FOLDERS: &[&str] = &[
+    "src",
+    "clients/go",
+    "clients/javascript/native",
+    "clients/javascript/src",
+    "clients/python/meshstore",
+    "clients/python/native",
+    "console/src",
+];
+/// Files that read the errors of others, which have no code: of TLS, sled, MongoDB and Redis. In etcd's protocol the text is the code.
+const READ_FOREIGN_ERRORS: &[&str] = &[
+    "clients/go/errors.go",
+    "clients/javascript/src/backends/databases/mongodb.ts",
+    "clients/javascript/src/backends/databases/redis.ts",
+    "src/etcd/errors.rs",
+    "src/store/index/sled/mod.rs",
+];
+
 /// Words that mark unfinished code. They are forbidden in comments, too.
 const UNFINISHED: &[&str] = &["todo!", "unimplemented!", "simplified", "for now"];
 
@@ -127,23 +158,31 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn sources() -> Vec<Source> {
+/// The paths of the files below a folder, from the root of the package.
+fn files_in(folder: &str) -> Vec<String> {
     let mut found = Vec::new();
-    let mut open = vec![root().join("src")];
+    let mut open = vec![root().join(folder)];
     while let Some(directory) = open.pop() {
         for entry in fs::read_dir(directory).unwrap() {
             let path: PathBuf = entry.unwrap().path();
             if path.is_dir() {
                 open.push(path);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
-                let text = fs::read_to_string(&path).unwrap();
-                let code = without_tests(&code_of(&text));
-                let path = path.strip_prefix(root()).unwrap().to_str().unwrap().to_owned();
-                found.push(Source { path, text, code });
+            } else {
+                found.push(path.strip_prefix(root()).unwrap().to_str().unwrap().to_owned());
             }
         }
     }
-    found.sort_by(|a, b| a.path.cmp(&b.path));
+    found.sort();
+    found
+}
+
+fn sources() -> Vec<Source> {
+    let read = |path: String| {
+        let text = fs::read_to_string(root().join(&path)).unwrap();
+        let code = without_tests(&code_of(&text));
+        Source { path, text, code }
+    };
+    let found: Vec<_> = files_in("src").into_iter().filter(|path| path.ends_with(".rs")).map(read).collect();
     assert!(found.len() > 10, "the sources are in src");
     found
 }
@@ -337,6 +376,38 @@ fn os_specific_code_is_confined_to_one_module() {
             for word in SYSTEM_SPECIFIC.iter().filter(|word| content.contains(**word)) {
                 broken.push(format!("{path}:{line}: `{word}` belongs in src/platform/os/, with a way for macOS"));
             }
+        }
+    }
+    assert_none_broken(&broken);
+}
+
+#[test]
+fn no_code_branches_on_the_wording_of_an_error() {
+    let tests: Vec<_> = WORDING_TESTS.iter().map(|(language, test)| (*language, Regex::new(test).unwrap())).collect();
+    let language_of = |path: &str| path.rsplit('.').next().unwrap().replace("tsx", "ts");
+    let tests_wording =
+        |language: &str, line: &str| tests.iter().any(|(of, test)| *of == language && test.is_match(line));
+    for (language, line) in [
+        ("rs", r#"Error::Unavailable { reason, .. } if reason.contains("stopping") => STOPPED,"#),
+        ("rs", "matches!(error, Error::Unavailable { reason, .. } if reason == NO_QUORUM)"),
+        ("rs", "Err(error) if error.to_string().contains(UNKNOWN_CALL) => {}"),
+        ("go", r#"if strings.Contains(e.Message, "may have been applied") {"#),
+        ("py", r#"if "stopping" in str(error):"#),
+        ("ts", "const isSlow = /^the disk/.test(reason);"),
+    ] {
+        assert!(tests_wording(language, line), "{line}");
+    }
+    let is_checked = |path: &String| {
+        let is_go_test = path.ends_with("_test.go") || path.contains("/internal/test");
+        let is_source = tests.iter().any(|(language, _)| *language == language_of(path));
+        is_source && !is_test(path) && !is_go_test && !READ_FOREIGN_ERRORS.contains(&path.as_str())
+    };
+    let mut broken = Vec::new();
+    for path in PRODUCT_FOLDERS.iter().flat_map(|folder| files_in(folder)).filter(is_checked) {
+        let language = language_of(&path);
+        let text = without_tests(&fs::read_to_string(root().join(&path)).unwrap());
+        for (line, _) in (1..).zip(text.lines()).filter(|(_, content)| tests_wording(&language, content)) {
+            broken.push(format!("{path}:{line}: depends on the wording of an error; give the error a `Cause`"));
         }
     }
     assert_none_broken(&broken);

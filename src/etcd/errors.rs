@@ -2,8 +2,11 @@
 //!
 //! Inside a node such an error is an [`Error::Refused`] with its text, which survives forwarding. [`status`] builds the response.
 
-use meshstore_api::{Error, error::Cause, model::kind};
-use meshstore_domain::policy::users::LOGIN_REQUIRED;
+use meshstore_api::{
+    Error,
+    error::Cause,
+    model::{Principal, kind},
+};
 use tonic::{Code, Status};
 
 /// An error of etcd.
@@ -104,10 +107,17 @@ pub fn status(error: &Error) -> Status {
         Error::Unavailable { .. } | Error::TooStale { .. } => NO_LEADER,
         // The only response by which etcd says that a write may have been applied.
         Error::Unknown(_) | Error::DeadlineExceeded { .. } => TIMED_OUT,
-        Error::PermissionDenied(detail) if detail == LOGIN_REQUIRED => USER_EMPTY,
         Error::PermissionDenied(_) => PERMISSION_DENIED,
         Error::Unauthenticated(_) => INVALID_TOKEN,
         other => return Status::new(Status::from(other.clone()).code(), other.to_string()),
     };
     known.into()
+}
+
+/// Like [`status`], for an error that may be a denied permission: etcd tells an anonymous caller to log in.
+pub fn status_for(error: &Error, caller: &Principal) -> Status {
+    match (error, caller) {
+        (Error::PermissionDenied(_), Principal::Anonymous) => USER_EMPTY.into(),
+        _ => status(error),
+    }
 }

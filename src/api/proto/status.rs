@@ -96,6 +96,13 @@ pub fn status_from_error(error: &Error) -> Status {
     Status::with_error_details(code, shortened(&error.to_string(), MESSAGE_BYTES), details)
 }
 
+/// The status for a call that the node does not know. Its details tell it from the `UNIMPLEMENTED` of a proxy.
+pub fn unknown_call(path: &str) -> Status {
+    let text = format!("unknown method {path}");
+    let status = status_from_error(&Error::unavailable(Cause::UnknownCall, format!("{UNKNOWN_CALL} ({text})")));
+    Status::with_details(Code::Unimplemented, shortened(&text, MESSAGE_BYTES), status.details().to_vec().into())
+}
+
 /// The code, the reason, and the fields that no standard detail holds exactly.
 fn code_reason_and_fields(error: &Error) -> (Code, &'static str, Vec<(&'static str, String)>) {
     match error {
@@ -480,6 +487,8 @@ mod tests {
         let error = error_from_status(&Status::unimplemented(""));
         assert!(error.cause() == Cause::UnknownCall && error.is_retryable(), "{error}");
         assert!(!error.may_have_applied());
+        let status = unknown_call("/a.B/C");
+        assert_eq!((status.code(), error_from_status(&status).cause()), (Code::Unimplemented, Cause::UnknownCall));
     }
 
     #[test]

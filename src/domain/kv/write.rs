@@ -223,13 +223,11 @@ impl Sets {
     }
 
     /// The keys that are refused.
-    #[doc(hidden)]
     pub fn refusals(&self) -> Refusals {
         Refusals::of(&self.keys)
     }
 
     /// Replaces the per-key errors with `refusals`, if given.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_refusals(mut self, refusals: Option<Refusals>) -> Self {
         if let Some(refusals) = refusals {
@@ -352,13 +350,11 @@ impl Deletes {
     }
 
     /// The keys that are refused.
-    #[doc(hidden)]
     pub fn refusals(&self) -> Refusals {
         Refusals::of(&self.keys)
     }
 
     /// Replaces the per-key errors with `refusals`, if given.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_refusals(mut self, refusals: Option<Refusals>) -> Self {
         if let Some(refusals) = refusals {

@@ -191,11 +191,6 @@ fn unchanged(key: &Key, record: &Record) -> Compare {
     Compare::Number { key: key.clone(), field, relation, to: record.create_revision }
 }
 
-/// Finds a lease of another principal that the write would renew, end or attach something to. Returns its id and owner.
-pub fn find_foreign(view: &View, principal: &str, write: &Write) -> Result<Option<(u64, String)>> {
-    Ok(affected_owners(view, write)?.into_iter().find(|(_, owner)| owner != principal))
-}
-
 /// Maps the id of each lease that a write affects to its owner.
 pub fn affected_owners(view: &View, write: &Write) -> Result<BTreeMap<u64, String>> {
     let mut touched: BTreeSet<u64> = write.attached.leases().collect();

@@ -18,9 +18,6 @@ use super::SCOPE;
 
 /// The user who cannot be locked out of a cluster without TLS.
 pub const ROOT: &str = "root";
-/// The error message for a caller who has not logged in.
-pub const LOGIN_REQUIRED: &str =
-    "etcd's authentication is enabled, and this call could reach its keys; log in with `meshstore etcd login`";
 
 const USER_PREFIX: &[u8] = b"u";
 /// Max users. They are listed in a single response.

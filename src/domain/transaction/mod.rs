@@ -219,7 +219,6 @@ impl Transaction {
     }
 
     /// Adds the result of a write that has just been staged to its outcome, and caches the outcome for retries.
-    #[doc(hidden)]
     pub fn keep_result(&mut self, attempt: Attempt, result: &CallResult, outcome: &mut Outcome) {
         if let Outcome::Applied { results, .. } = outcome {
             result.attach(attempt.session, attempt.sequence, results);

@@ -107,7 +107,8 @@ impl CallerRules {
     /// Errors: `PermissionDenied`.
     fn check<'r>(&self, principal: &Principal, needed: impl IntoIterator<Item = &'r Rule> + Copy) -> Result<()> {
         if self.lacks_login && needed.into_iter().any(Rule::reaches_etcd_keys) {
-            return Err(Error::PermissionDenied(users::LOGIN_REQUIRED.into()));
+            let text = "etcd's authentication is enabled, and this call could reach its keys; log in with `meshstore etcd login`";
+            return Err(Error::PermissionDenied(text.into()));
         }
         decide(principal, &self.rules, needed).map_err(Error::PermissionDenied)
     }

@@ -1,7 +1,7 @@
 //! Records the calls of handlers in the audit trail.
 //!
 //! To record the calls of another service, wrap it in [`Audited`] with the macro `audited!`, or call [`Auditor::begin`] and
-//! [`Auditor::end`] in its handler. An operation is stored as text, so older members can read new ones.
+//! [`Auditor::end`] in its handler. An operation is stored as text, so a new one needs no feature level.
 
 use std::sync::Arc;
 

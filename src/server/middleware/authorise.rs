@@ -14,7 +14,7 @@ use meshstore_api::{
         document::Permission,
         policy::{Resource, Rule, Surface},
     },
-    proto::lease::FENCE,
+    proto::{lease::FENCE, status::unknown_call},
 };
 use meshstore_domain::policy::is_operator;
 use meshstore_platform::security::{Access, decide};
@@ -80,7 +80,7 @@ fn check_access(head: &Head) -> Result<(), Status> {
     }
     let path = head.path();
     let principal = head.principal();
-    let access = head.rpc.access.ok_or_else(|| Status::unimplemented(format!("unknown method {path}")))?;
+    let access = head.rpc.access.ok_or_else(|| unknown_call(path))?;
     decide(principal, access).map_err(|denied| {
         tracing::debug!(%principal, path, %denied, "denied");
         Error::PermissionDenied(denied.to_string())

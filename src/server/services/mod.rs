@@ -26,6 +26,8 @@ mod session;
 mod slow_hashes;
 #[cfg(test)]
 mod testing;
+#[cfg(test)]
+mod tests;
 mod topology;
 pub mod watch;
 

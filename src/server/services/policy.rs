@@ -210,7 +210,7 @@ impl handlers::Policy for Policy {
         let explanation = explain_for(&view, &grantee, &needed)?;
         let response = v1::ExplainPolicyResponse::with_header(read_header(stamp, self.node.id()), explanation);
         let by_groups = list::convert(self.rules_by_groups(&view, &grantee.principal, &needed)?);
-        Ok(Response::new(v1::ExplainPolicyResponse { by_groups, ..response.into() }))
+        Ok(Response::new(v1::ExplainPolicyResponse { by_groups, ..response }))
     }
 
     async fn who_am_i(self: Arc<Self>, request: Request<v1::WhoAmIRequest>) -> RpcResult<v1::WhoAmIResponse> {

@@ -108,12 +108,6 @@ pub(super) fn check_full_name(name: &str) -> Result<&str> {
     }
 }
 
-/// Whether a collection's schema has [datetime](super::json::datetime) fields. Errors: any error from reading the
-/// collection.
-pub fn has_datetime_fields(view: &View, name: &str) -> Result<bool> {
-    Ok(Collection::find(view, name)?.is_some_and(|collection| !collection.datetimes().is_empty()))
-}
-
 /// The key of the record that defines a collection.
 pub(crate) fn record_key(name: &str) -> Key {
     SCOPE.key(name.as_bytes())

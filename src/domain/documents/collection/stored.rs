@@ -1,5 +1,5 @@
 //! What is stored in the record of a collection. Each version adds what the previous one cannot represent, and is only written
-//! if a collection needs it, so that older versions of meshstore can still read all other collections.
+//! if a collection needs it.
 
 use bytes::Bytes;
 use meshstore_store::codec::{self, DecodeError, Kind};

@@ -416,7 +416,7 @@ impl Caller {
                 return Err(STOPPED.into());
             }
             if !is_transient || Instant::now() + 2 * RETRY_PAUSE >= deadline || self.lacks_leader() {
-                return Err(errors::status(&error));
+                return Err(errors::status_for(&error, self.origin.principal()));
             }
             sleep(RETRY_PAUSE).await;
             attempt = Attempt { left: deadline.saturating_duration_since(Instant::now()), is_first: false };

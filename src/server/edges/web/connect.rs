@@ -16,7 +16,10 @@ use http_body::Body as _;
 use http_body_util::{Full, StreamBody};
 use meshstore_api::{
     Error, limits,
-    proto::json::{self, reflect::MethodDescriptor},
+    proto::{
+        json::{self, reflect::MethodDescriptor},
+        status::unknown_call,
+    },
 };
 use serde_json::json;
 use tonic::{Code, Status, body::Body};
@@ -71,8 +74,8 @@ impl Connect {
         let path = request.uri().path();
         let is_served = |method: &MethodDescriptor| !(method.is_client_streaming() && method.is_server_streaming());
         let Some(method) = json::method(path).filter(is_served) else {
-            let unknown = format!("unknown method {path}; a path is like /meshstore.v1.Storage/Get");
-            return Err(refusal(Some(StatusCode::NOT_FOUND), &Status::unimplemented(unknown)).into());
+            let unknown = unknown_call(&format!("{path}; a path is like /meshstore.v1.Storage/Get"));
+            return Err(refusal(Some(StatusCode::NOT_FOUND), &unknown).into());
         };
         let request_type = content_type(request.headers());
         let content_types = if is_streaming(&method) { STREAM } else { UNARY };

@@ -87,9 +87,9 @@ pub(super) fn seal_headers(path: &str, headers: &mut HeaderMap) {
     headers.insert(HEADERS, sum);
 }
 
-/// Whether path and headers of a call are intact. An older node sends no checksum of them.
+/// Whether path and headers of a call are intact.
 pub(super) fn verify_headers(path: &str, headers: &mut HeaderMap) -> bool {
-    headers.remove(HEADERS).is_none_or(|expected| expected == header_checksum(path, headers))
+    headers.remove(HEADERS).is_some_and(|expected| expected == header_checksum(path, headers))
 }
 
 fn header_checksum(path: &str, headers: &HeaderMap) -> HeaderValue {

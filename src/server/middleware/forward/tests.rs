@@ -328,6 +328,7 @@ async fn forward_to_peer(service: &Service, message: &'static [u8], trailers: He
     let frames = [Ok::<_, BoxError>(Frame::data(Bytes::from_static(message))), Ok(Frame::trailers(trailers))];
     let mut request = Request::post("/meshstore.v1.Session/OpenSession").header("content-type", "application/grpc");
     request = request.header(FORWARDED, "service/billing").extension(Caller { node: 1, directory: 0xD1 });
+    seal_headers(OPEN_SESSION, request.headers_mut().unwrap());
     let body = StreamBody::new(futures_util::stream::iter(frames));
     let routes = Routes::new(SessionServer::new(service.clone())).into_axum_router().layer(AcceptForwarded);
     let response = routes.oneshot(request.body(axum::body::Body::new(body)).unwrap()).await.unwrap();
@@ -374,7 +375,7 @@ fn a_call_whose_headers_were_damaged_is_not_executed() {
     sent.insert(FORWARDED, HeaderValue::from_static("service/billing"));
     sent.insert(TRANSACTION, HeaderValue::from_static("tx"));
     sent.insert(FENCE, HeaderValue::from_static("AQID"));
-    let from_older_release = sent.clone();
+    let unsealed = sent.clone();
     seal_headers(PATH, &mut sent);
     let accepted = |path: &str, headers: &HeaderMap| {
         let mut request = Request::post(path).extension(Caller { node: 1, directory: 0xD1 }).body(()).unwrap();
@@ -382,13 +383,13 @@ fn a_call_whose_headers_were_damaged_is_not_executed() {
         accept(&mut request)
     };
     assert!(accepted(PATH, &sent).is_ok());
-    assert!(accepted(PATH, &from_older_release).is_ok(), "a node of an older version");
     let refused = |path: &str, headers: &HeaderMap| {
         let mut response = accepted(path, headers).unwrap_err().into_http::<Body>();
         assert!(was_damaged(response.headers_mut()), "so that the connection is let go");
         let error = Error::from(Status::from_header_map(response.headers()).unwrap());
         assert!(matches!(error, Error::Unavailable { .. }), "{error}");
     };
+    refused(PATH, &unsealed);
     refused("/meshstore.v1.Session/OpenSessioo", &sent);
     let mut damaged_timeout = sent.clone();
     damaged_timeout.insert(TIMEOUT, HeaderValue::from_static("2000}"));

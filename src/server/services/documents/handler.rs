@@ -93,7 +93,7 @@ impl<'a, H: TransactionHost> Handler<'a, H> {
         let exactly = request.exactly;
         let name = request.collection.clone();
         let mask = UpdateMask(std::mem::take(&mut request.update_mask));
-        let mut declaration = v1::RequestCollectionRequest::from(request).declaration();
+        let mut declaration = request.declaration();
         if declaration.settings.is_some() || mask != UpdateMask::ALL {
             let requested = declaration.settings.unwrap_or_default();
             declaration.settings = Some(mask.merge(&requested, CollectionSettings::UNCHANGED)?);
@@ -264,7 +264,7 @@ impl<'a, H: TransactionHost> Handler<'a, H> {
         let store = self.begin_change().await?;
         let replacement = std::mem::take(&mut request.replacement_json);
         let kind = if replacement.is_empty() { UpdateKind::Modify } else { UpdateKind::Replace(&replacement) };
-        let modification = v1::UpdateRequest::from(request).modification(self.new_id());
+        let modification = request.modification(self.new_id());
         let actor = operations::stamp(self.store, self.actor);
         let caller = self.call.caller(attempt)?;
         let (revision, modified) =

@@ -85,7 +85,6 @@ impl handlers::Broker for Broker {
         request: Request<v1::SwapCollectionsRequest>,
     ) -> RpcResult<v1::WriteResponse> {
         let (call, actor, request) = open(request).await?;
-        // An older node would tell watchers that both collections were dropped.
         let swap = |view: &View| collection::swap_names(view, &actor, &request.collection, &request.other);
         call.change(&self.node, request.attempt, swap).await
     }

@@ -131,7 +131,8 @@ struct WatchStream {
 impl WatchStream {
     /// The next bytes of the body: a message, or a part of one.
     async fn next(&mut self) -> Result<Bytes, Status> {
-        let to_status = |error: Error| errors::status(&error);
+        let principal = self.reader.principal.clone();
+        let to_status = |error: Error| errors::status_for(&error, &principal);
         loop {
             if let Some(part) = self.next_part() {
                 self.reauthorise().map_err(to_status)?;

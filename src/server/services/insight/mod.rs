@@ -165,7 +165,6 @@ impl handlers::Insight for Insight {
     ) -> RpcResult<v1::WriteResponse> {
         let (call, actor, request) = open(request).await?;
         let mask = UpdateMask(request.update_mask.clone());
-        let request = v1::SetDocumentRetentionRequest::from(request);
         let settings = request.required_retention()?;
         if settings.archive {
             self.archives()?;

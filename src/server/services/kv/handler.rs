@@ -89,8 +89,7 @@ impl<H: TransactionHost> StorageService for Handler<'_, H> {
         let v1::StorageSetRequest { attempt, namespace, set } = request;
         let target = self.call.enter(self.store).await?;
         let sets = vec![required("set", set)?.try_into()?];
-        let (revision, results) =
-            operations::set_expiring(&target, self.call.caller(attempt)?, &namespace, sets, false).await?;
+        let (revision, results) = operations::set(&target, self.call.caller(attempt)?, &namespace, sets, false).await?;
         let version = results.first().map_or(0, |result| result.version);
         Ok(v1::StorageSetResponse { revision, leader_id: self.store.id(), version })
     }
@@ -139,7 +138,7 @@ impl<H: TransactionHost> StorageService for Handler<'_, H> {
         let target = self.call.enter(self.store).await?;
         let sets = sets.into_iter().map(TryInto::try_into).collect::<Result<_>>()?;
         let caller = self.call.caller(attempt)?;
-        let (revision, results) = operations::set_expiring(&target, caller, &namespace, sets, per_key).await?;
+        let (revision, results) = operations::set(&target, caller, &namespace, sets, per_key).await?;
         Ok(v1::StorageSetManyResponse { revision, leader_id: self.store.id(), results: fields(results) })
     }
 

@@ -42,19 +42,8 @@ fn keep_for(keys: usize) -> Keep {
 
 /// Writes values: all or none, or with `per_key` those that can be written. Returns the revision and the result for each key.
 ///
-/// Errors: those of [`write::set`] and of a write.
-pub async fn set<C: Core>(
-    core: &C,
-    caller: Caller,
-    namespace: &str,
-    sets: Vec<Set>,
-    per_key: bool,
-) -> Result<(u64, Vec<SetResult>)> {
-    set_expiring(core, caller, namespace, sets.into_iter().map(Expiring::never).collect(), per_key).await
-}
-
-/// Like [`set`], for values that may have a time to live.
-pub(super) async fn set_expiring<C: Core>(
+/// Errors: those of [`write::set_expiring`] and of a write.
+pub(super) async fn set<C: Core>(
     core: &C,
     caller: Caller,
     namespace: &str,
@@ -168,7 +157,6 @@ pub async fn delete_namespace<C: Core>(core: &C, caller: Caller, name: &str, rec
 
 /// Swaps the names of two namespaces. Returns the revision. Errors: those of [`swap::swap`] and of a write.
 pub async fn swap_namespaces<C: Core>(core: &C, caller: Caller, name: &str, other: &str) -> Result<u64> {
-    // Older binaries would tell watchers that both namespaces are empty.
     let decide = |view: &View| swap::swap(view, name, other).map(write_only);
     Ok(change(core, caller, DependsOn::View, decide).await?.revision)
 }

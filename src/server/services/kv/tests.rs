@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use meshstore_api::model::kv::{NamespaceSettings, Set, Value};
+use meshstore_api::model::kv::{Expiring, NamespaceSettings, Set, Value};
 use tokio::time::Instant;
 
 use super::operations;
@@ -45,7 +45,7 @@ async fn callers_that_create_namespaces_together_propose_once_each() {
         operations::create_namespace(&store, caller(), &name, "", NamespaceSettings::default()).await.unwrap();
     };
     let set = async |namespace: String, key: usize| {
-        let sets = vec![Set::new(key.to_string(), Value::Json("1".into()))];
+        let sets = vec![Expiring::never(Set::new(key.to_string(), Value::Json("1".into())))];
         operations::set(&store, caller(), &namespace, sets, false).await.unwrap();
     };
     // A caller that has decided just before the turn became free still loses one race.

@@ -84,8 +84,7 @@ impl Registry {
         let (now_ms, random) = self.node.id_parts();
         let stamp = Stamp::from_parts(now_ms, random, by);
         let caller = call.caller(attempt)?;
-        let (revision, item_json) =
-            operations::execute_masked(self.node.as_ref(), caller, &stamp, &command, &mask).await?;
+        let (revision, item_json) = operations::execute(self.node.as_ref(), caller, &stamp, &command, &mask).await?;
         Ok(Response::new(v1::RegistryItem { revision, leader_id: self.node.id(), item_json }))
     }
 

@@ -26,15 +26,10 @@ use crate::execution::{
 /// The decision on a change: what to write, and the result as JSON.
 type Decided = Result<(Option<Write>, String)>;
 
-/// Executes a command. Returns the revision and the result as JSON.
+/// Executes a command. Returns the revision and the result as JSON. The mask says which settings [`Command::Configure`] changes.
 ///
 /// Errors: those of the layer and of a write.
-pub async fn execute<C: Core>(core: &C, caller: Caller, stamp: &Stamp, command: &Command) -> Result<(u64, String)> {
-    execute_masked(core, caller, stamp, command, &UpdateMask::ALL).await
-}
-
-/// Like [`execute`]. The mask says which settings [`Command::Configure`] changes.
-pub(super) async fn execute_masked<C: Core>(
+pub async fn execute<C: Core>(
     core: &C,
     caller: Caller,
     stamp: &Stamp,

@@ -441,7 +441,7 @@ fn stored() -> Vec<Message> {
         to: NAMES[(n * 7) % 3].into(),
         content: Bytes::from(vec![b'c'; n]),
         timestamp: TIMES[(n * 3) % TIMES.len()],
-        large: None,
+        ..Message::default()
     };
     (0..20).map(nth).collect()
 }

@@ -26,6 +26,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     tonic_prost_build::configure()
         .bytes(".")
+        // Most messages have none, and it would more than double the size of each change in a transaction or a watch.
+        .boxed(".meshstore.v1.Message.envelope")
         // Ordered maps encode deterministically, so all attempts of a request have the same hash.
         .btree_map(".meshstore.v1.Envelope.headers")
         .btree_map(".meshstore.v1.RequestReplyResponse.headers")

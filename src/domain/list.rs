@@ -389,7 +389,7 @@ mod tests {
                 let id = id.to_owned();
                 let from = from.to_owned();
                 let to = from.clone();
-                pairs.put(message::store(Message { id, from, to, content: Bytes::new(), timestamp, large: None }).unwrap());
+                pairs.put(message::store(Message { id, from, to, content: Bytes::new(), timestamp, ..Message::default() }).unwrap());
             }
             let filter = MessageFilter { from: Some("a".into()), until: Some(time), ..MessageFilter::default() };
             let query = (&filter.from, &filter.to, &filter.since, &filter.until);

@@ -129,14 +129,14 @@ pub mod mailbox {
     //! | several of these in one transaction | [`MailTransaction`], [`Delivery::commit_mail`] |
     //! | throughput with a handler that takes one message at a time | [`Mailbox::consumer`] |
 
-    pub use meshstore_api::model::mail::{
-        DeadMail, DiscardedMail, Envelope, Mail, MailReceipt, MailTransaction, MailboxActivity, MailboxReport,
-        Subscription, TotalsReport,
-    };
     pub use meshstore_client::mailbox::{
-        Ack, Claim, ClaimedMessage, Committed, Consumer, DeadLetter, Delivery, Mailbox, MailboxSettings, MailboxStatus,
-        MailboxTotals, Mailboxes, Nack, OutgoingMessage, Recipient, Reply, Sent, SentMessage, WhenFull,
+        Claim, Committed, Consumer, DeadLetter, Delivery, DiscardedMail, Envelope, Mail, MailReceipt, MailTransaction,
+        Mailbox, MailboxActivity, MailboxSettings, MailboxStatus, MailboxTotals, Mailboxes, Nack, Recipient, Reply,
+        Subscription, WhenFull,
     };
+
+    /// Another name for [`Mail`].
+    pub type OutgoingMessage = Mail;
 }
 
 pub mod presence {

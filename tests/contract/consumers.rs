@@ -7,7 +7,7 @@ use meshstore::{
     Client, Error,
     client::{
         Delivery, Mailbox,
-        mailbox::{Claim, Consumer, MailboxSettings, OutgoingMessage},
+        mailbox::{Claim, Consumer, Mail, MailboxSettings},
     },
 };
 use meshstore_test_support::{nodes::Nodes, processes::until, simulated};
@@ -23,9 +23,9 @@ fn with_messages(count: usize, test: impl AsyncFnOnce(Client, Mailbox) + 'static
     simulated::run(async move {
         let nodes = Nodes::start(1, "memory").await;
         with_nodes(nodes, async |client: Client| {
-            let messages = (0..count).map(|number| OutgoingMessage::new("sender", "inbox", number.to_string()));
+            let messages = (0..count).map(|number| Mail::new("sender", "inbox", number.to_string()));
             if count > 0 {
-                client.mailboxes().send(messages.collect()).await.unwrap();
+                client.mailboxes().commit_mail(messages.collect::<Vec<_>>()).await.unwrap();
             }
             let mailbox = client.mailbox("inbox").with_claim_time(LONG);
             test(client, mailbox).await;

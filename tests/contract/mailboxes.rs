@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use meshstore::{
     Client, Error,
-    client::{Change, Delivery, Message, MessageFilter, Target, Transaction, mailbox::OutgoingMessage},
+    client::{Change, Delivery, Message, MessageFilter, Target, Transaction, mailbox::Mail},
 };
 use meshstore_api::model::features;
 use meshstore_test_support::{nodes::Nodes, simulated};
@@ -95,14 +95,14 @@ async fn an_engine_reads_only_its_own_mailbox_and_sends_only_in_its_own_name() {
         assert_denied(de.messages().store(forged.clone()).await);
         assert_denied(de.messages().store_large(Message { content: vec![0; 2 << 20].into(), ..forged.clone() }).await);
         assert_denied(de.commit(Transaction::default().change(Change::StoreMessage(forged.clone()))).await);
-        assert_denied(de.mailboxes().send(vec![forged.clone().into()]).await);
+        assert_denied(de.mailboxes().commit_mail(vec![forged.clone().into()]).await);
         assert_denied(delivery.commit(vec![forged.into()], Transaction::default()).await);
     }
     assert_denied(delivery.commit(vec![], Transaction::default().put_state("k", "v")).await);
     assert_eq!(old.messages().get("theirs").await.unwrap().version, 1);
 
     assert_eq!(de.messages().get("mine").await.unwrap().value, *delivery.message());
-    let onward = OutgoingMessage::new("de", "pt", "passed on").with_id("mine");
+    let onward = Mail::new("de", "pt", "passed on").with_id("mine");
     delivery.commit(vec![onward], Transaction::default()).await.unwrap();
     let sent = de.messages().list_all(MessageFilter { from: Some("de".into()), ..MessageFilter::default() }).await;
     assert_eq!(sent.unwrap().len(), 1);

@@ -24,18 +24,26 @@ impl From<BatchError> for Failure {
 
 impl From<Failure> for PyErr {
     fn from(Failure { error, text }: Failure) -> Self {
-        new_exception(exception_class(&error), &text, |exception| match &error {
-            Error::InvalidArgument { field, .. } => exception.setattr("field", field),
-            Error::NotFound { kind, name } | Error::AlreadyExists { kind, name, .. } => {
-                exception.setattr("kind", kind)?;
-                exception.setattr("name", name)?;
-                describe_duplicate(&error, exception)
-            }
-            Error::ResourceExhausted { retry_after_ms, .. } if !error.is_full() => {
-                exception.setattr("retry_after", *retry_after_ms as f64 / 1_000.0)
-            }
-            _ => Ok(()),
-        })
+        new_exception(exception_class(&error), &text, |exception| describe(&error, exception))
+    }
+}
+
+/// Sets the attributes that hold the details of an error.
+fn describe(error: &Error, exception: &Bound<'_, PyAny>) -> PyResult<()> {
+    if let Some(cause) = error.cause().name() {
+        exception.setattr("cause", cause)?;
+    }
+    match error {
+        Error::InvalidArgument { field, .. } => exception.setattr("field", field),
+        Error::NotFound { kind, name } | Error::AlreadyExists { kind, name, .. } => {
+            exception.setattr("kind", kind)?;
+            exception.setattr("name", name)?;
+            describe_duplicate(error, exception)
+        }
+        Error::ResourceExhausted { retry_after_ms, .. } if !error.is_full() => {
+            exception.setattr("retry_after", *retry_after_ms as f64 / 1_000.0)
+        }
+        _ => Ok(()),
     }
 }
 

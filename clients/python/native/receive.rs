@@ -10,12 +10,12 @@ use std::{
 
 use meshstore_api::{
     Result,
-    model::{mail::ClaimedMail, millis},
+    model::{mailbox::ClaimedMessage, millis},
     proto::v1,
 };
 use meshstore_client::{
     Client, Delivery, Mailbox,
-    mailbox::{self, Claim, ClaimedMessage},
+    mailbox::{self, Claim},
 };
 use pyo3::prelude::*;
 
@@ -123,6 +123,5 @@ pub(crate) fn to_python(delivery: &Delivery) -> Result<Decoded> {
         delivery_count: delivery.delivery_count(),
         claim_ms: millis(delivery.claim_time()),
     };
-    let mail = ClaimedMail { claimed, envelope: delivery.envelope().clone() };
-    Decoded::from_typed("Delivery", &v1::Delivery::from(mail))
+    Decoded::from_typed("Delivery", &v1::Delivery::from(claimed))
 }

@@ -442,7 +442,7 @@ impl Case {
         let to = if choice == 255 { "" } else { to };
         let timestamp = TIMES[usize::from(choice >> 6) % TIMES.len()];
         let id = id(input);
-        Message { id, from: from.into(), to: to.into(), content: Bytes::new(), timestamp, large: None }
+        Message { id, from: from.into(), to: to.into(), content: Bytes::new(), timestamp, ..Message::default() }
     }
 }
 

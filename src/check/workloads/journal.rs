@@ -47,7 +47,7 @@ async fn append(client: &Client, value: u64) -> Result<Option<Reply>> {
     let content = value.to_string().into();
     let to = NAME.into();
     let timestamp = i64::try_from(next).unwrap();
-    transaction.store_message(Message { id: id(next), from, to, content, timestamp, large: None })?;
+    transaction.store_message(Message { id: id(next), from, to, content, timestamp, ..Message::default() })?;
     transaction.put_state(NAME, next.to_string())?;
     if log.len() >= MAX_ITEMS {
         let until = log[MAX_ITEMS / 2].0;

@@ -11,7 +11,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use meshstore_api::Result;
-use meshstore_client::{Client, Delivery, Mailbox, Message, MessageFilter, ReadMode, Stored, mailbox::OutgoingMessage};
+use meshstore_client::{Client, Delivery, Mailbox, Message, MessageFilter, ReadMode, Stored, mailbox::Mail};
 use rand::Rng;
 
 use super::{Worker, Workload, number};
@@ -64,11 +64,11 @@ impl Mailboxes {
     /// queues.
     async fn send(&self, worker: &Worker) {
         let packet = self.packets.fetch_add(1, Ordering::SeqCst);
-        let outgoing = OutgoingMessage::new(SENDER, name(Stage::First), packet.to_string());
+        let outgoing = Mail::new(SENDER, name(Stage::First), packet.to_string());
         let send = async {
             let revision = match packet % 2 {
                 0 => worker.client.messages().store(outgoing.with_id(format!("hop/{packet}")).message).await?.revision,
-                _ => worker.client.mailboxes().send(vec![outgoing]).await?.revision,
+                _ => worker.client.mailboxes().commit_mail(vec![outgoing]).await?.revision,
             };
             Ok(Some(Reply::Done { revision }))
         };

@@ -46,7 +46,7 @@ fn content(id: u64, large: bool) -> Bytes {
 }
 
 fn listed(stored: &Stored<client::Message>) -> Listed {
-    let client::Message { id, from, to, content: listed_content, timestamp, large } = &stored.value;
+    let client::Message { id, from, to, content: listed_content, timestamp, large, .. } = &stored.value;
     let number = |name: &str| number(name.trim_start_matches(char::is_alphabetic).as_bytes());
     let message = Message { id: number(id), from: number(from), to: number(to), timestamp: *timestamp };
     let expected = content(message.id, large.is_some() || listed_content.len() >= LARGE_BYTES / 2);
@@ -76,7 +76,7 @@ impl Messages {
             to: format!("n{}", message.to),
             content: content(message.id, large),
             timestamp: message.timestamp,
-            large: None,
+            ..client::Message::default()
         };
         let messages = worker.client.messages();
         let store = async {

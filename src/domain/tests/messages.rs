@@ -30,7 +30,10 @@ use meshstore_domain::{
         large::{
             Assembled, Assembly, Reclaim, UploadId, {self},
         },
-        mailbox::send::Outbox,
+        mailbox::{
+            send::{Outbox, SendContext},
+            settle,
+        },
         message,
         retention::{
             Trim, {self},
@@ -520,8 +523,8 @@ fn remaining_mail_gets_its_list_entries_in_the_second_pass() {
     let mut store = Store::default();
     fill(&mut store, "t", [2]);
     let mail = [3, 1].map(|timestamp| message(&timestamp.to_string(), "t", timestamp).into());
-    let outbox = Outbox::of_send(mail.into(), 1, 1).unwrap();
-    let (sending, _) = outbox.write(&view(&store)).unwrap();
+    let outbox = Outbox::new("mail", mail.into(), SendContext::default()).unwrap();
+    let (sending, _) = settle::commit(&view(&store), None, &outbox, &Write::default(), 0).unwrap();
     write(&mut store, sending).unwrap();
 
     let mut listing = message::CompleteIndexes::default();

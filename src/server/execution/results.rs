@@ -83,7 +83,7 @@ fn decode<T: DeserializeOwned>(stored_result: &[u8], revision: u64) -> Result<T>
 mod tests {
     use meshstore_api::model::{
         document::{AppliedManifest, DeclaredCollection, Modified, Permission, RequestState, RequestedAccess},
-        mailbox::SentMessage,
+        mail::{MailReceipt, SentMessage},
         migration::Planned,
     };
     use meshstore_domain::{
@@ -96,6 +96,11 @@ mod tests {
     #[track_caller]
     fn assert_bytes<T: Serialize>(found: &T, bytes: &[u8]) {
         assert_eq!(results::encode_found(found), bytes);
+    }
+
+    #[test]
+    fn a_mail_receipt_has_exactly_these_bytes() {
+        assert_bytes(&MailReceipt { id: "m".into(), duplicate: true, subscribers: 2, missed: 3 }, b"\x01m\x01\x02\x03");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::{io, process::Stdio};
 
-use meshstore::client::{Mailbox, mailbox::OutgoingMessage};
+use meshstore::client::{Mailbox, mailbox::Mail};
 use meshstore_test_support::processes::{Cluster, Settings, binary, until};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
@@ -26,8 +26,8 @@ async fn a_receive_that_cannot_print_releases_its_messages() {
     let client = cluster.client();
     let mailbox = client.mailbox("inbox");
     // Larger than a pipe's buffer.
-    let message = OutgoingMessage::new("sender", "inbox", "x".repeat(200_000));
-    client.mailboxes().send(vec![message; 2]).await.unwrap();
+    let message = Mail::new("sender", "inbox", "x".repeat(200_000));
+    client.mailboxes().commit_mail(vec![message; 2]).await.unwrap();
 
     let (reader, writer) = io::pipe().unwrap();
     drop(reader);

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use meshstore::{Client, Result, client::mailbox::OutgoingMessage};
+use meshstore::{Client, Result, client::mailbox::Mail};
 
 async fn bill_naively(client: &Client, order: &str) -> Result<()> {
     client.mailbox("shop").send("billing", order.to_owned()).await.map(drop)
 }
 
 async fn bill_once(client: &Client, order: &str) -> Result<()> {
-    let bill = OutgoingMessage::new("shop", "billing", order.to_owned()).with_dedup_key(order);
-    client.mailboxes().send(vec![bill]).await.map(drop)
+    let bill = Mail::new("shop", "billing", order.to_owned()).with_dedup_key(order);
+    client.mailboxes().commit_mail(vec![bill]).await.map(drop)
 }
 
 async fn bills_after_a_lost_response(bill: impl AsyncFn(&Client, &str) -> Result<()>) -> usize {

@@ -27,7 +27,7 @@ fn noise(bytes: usize) -> Bytes {
 }
 
 async fn upload_once(client: &Client) {
-    let message = client.mailbox("from").message_to("to", noise(3 << 20)).with_id("large").message;
+    let message = client.mailbox("from").mail_to("to", noise(3 << 20)).with_id("large").message;
     let reports = Arc::<Mutex<Vec<u64>>>::default();
     let reported = Arc::clone(&reports);
     let progress = Arc::new(move |bytes| reported.lock().unwrap().push(bytes));

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use http::{HeaderMap, header::AUTHORIZATION};
 use meshstore::{
     Client,
-    client::{Tls, mailbox::OutgoingMessage},
+    client::{Tls, mailbox::Mail},
     proto::v1,
 };
 use meshstore_etcd::wire;
@@ -389,7 +389,7 @@ async fn calls_that_wait_do_not_outlive_their_token() {
     let send_later = async {
         secured.token_file("rotating.jwt", &token(3_600));
         join_all(calls.map(expire)).await;
-        admin.mailboxes().send(vec![OutgoingMessage::new("a", "later", "content")]).await.unwrap();
+        admin.mailboxes().commit_mail(vec![Mail::new("a", "later", "content")]).await.unwrap();
     };
     let mailbox = rotating.mailbox("later");
     let (received, ()) = tokio::join!(biased; mailbox.next(), send_later);

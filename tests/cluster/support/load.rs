@@ -168,7 +168,7 @@ pub fn message(id: &str, bytes: usize) -> Message {
     let from = format!("from-{}", &id[..1]);
     let to = "to".to_owned();
     let timestamp = id.len() as i64;
-    Message { id: id.into(), from, to, content: content(id, bytes).into(), timestamp, large: None }
+    Message { id: id.into(), from, to, content: content(id, bytes).into(), timestamp, ..Message::default() }
 }
 
 /// The value that is written with this name.

@@ -359,7 +359,7 @@ impl Client for Session {
                     to: format!("node-{}", generator.calls % 100),
                     content: generator.value(),
                     timestamp: generator.calls as i64,
-                    large: None,
+                    ..Message::default()
                 };
                 self.0.messages().store(message).await?;
             }

@@ -183,9 +183,9 @@ impl Change {
                     key.len() + [now, before].into_iter().flatten().map(entry).sum::<usize>()
                 }
                 Self::Attributes { key, now, before, .. } => key.len() + text(now) + text(before),
-                Self::Message(changed) => {
-                    changed_bytes(changed, |message| message.content.len() + message.from.len() + message.to.len())
-                }
+                Self::Message(changed) => changed_bytes(changed, |message| {
+                    message.content.len() + message.from.len() + message.to.len() + message.envelope.bytes()
+                }),
                 Self::State(changed) => changed_bytes(changed, Bytes::len),
                 Self::NodeState(changed) | Self::Route(changed) | Self::Config(changed) => {
                     changed_bytes(changed, String::len)

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::model::{
-    mailbox::{Ack, Claim, ClaimedMessage, DeadLetter, MailboxStatus, MailboxTotals, OutgoingMessage, SentMessage},
+    mailbox::Claim,
     mesh::{Message, Transaction},
     millis,
 };
@@ -37,7 +37,6 @@ pub fn request_of(address: &str) -> Option<u128> {
 
 /// The metadata of a message, which is preserved when the message is forwarded. Empty strings and zeros mean unset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Envelope {
     /// Headers. The node adds the W3C trace context of a sender that is in a span, unless `traceparent` is set.
     pub headers: BTreeMap<String, String>,
@@ -67,18 +66,24 @@ impl Envelope {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
+
+    /// The total length of its strings, in bytes.
+    pub fn bytes(&self) -> usize {
+        let Self { headers, origin, destination, reply_to, correlation_id, ordering_key, subject, .. } = self;
+        let texts = [origin, destination, reply_to, correlation_id, ordering_key, subject];
+        headers.keys().chain(headers.values()).chain(texts).map(String::len).sum()
+    }
 }
 
 /// A message to be sent, forwarded or published.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Mail {
-    /// As in [`OutgoingMessage`]. A publication has neither an id nor a receiver.
+    /// The message. If its id is empty, the store chooses one. If its timestamp is 0, the store sets it to milliseconds
+    /// since 1970. A publication has neither an id nor a receiver. The envelope of forwarded mail may only contain
+    /// headers, which replace those with the same names.
     pub message: Message,
-    /// As in [`OutgoingMessage`].
+    /// If the sender has used this key for this receiver within the mailbox's window, the message is not stored. Empty: none.
     pub dedup_key: String,
-    /// The envelope. For forwarded mail it may only contain headers, which replace those with the same names.
-    pub envelope: Envelope,
     /// The message is not delivered for this long, in milliseconds.
     pub delay_ms: u64,
     /// The message expires this long after it is sent, in milliseconds; 0: the envelope's expiry applies.
@@ -95,13 +100,14 @@ pub struct Mail {
 impl Mail {
     /// A message whose id and timestamp the store sets.
     pub fn new(from: impl Into<String>, to: impl Into<String>, content: impl Into<Bytes>) -> Self {
-        OutgoingMessage::new(from, to, content).into()
+        Message { from: from.into(), to: to.into(), content: content.into(), ..Message::default() }.into()
     }
 
     /// A publication: each mailbox that subscribes to the subject gets a message.
     pub fn publication(from: impl Into<String>, subject: impl Into<String>, content: impl Into<Bytes>) -> Self {
-        let envelope = Envelope { subject: subject.into(), ..Envelope::default() };
-        Self { envelope, ..Self::new(from, "", content) }
+        let mut mail = Self::new(from, "", content);
+        mail.message.envelope.subject = subject.into();
+        mail
     }
 
     /// A message from an engine to the nearest instance of a service in its mesh.
@@ -139,42 +145,42 @@ impl Mail {
     /// Sets a header.
     #[must_use]
     pub fn with_header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
-        self.envelope.headers.insert(name.into(), value.into());
+        self.message.envelope.headers.insert(name.into(), value.into());
         self
     }
 
     /// Sets the final receiver.
     #[must_use]
     pub fn with_destination(mut self, destination: impl Into<String>) -> Self {
-        self.envelope.destination = destination.into();
+        self.message.envelope.destination = destination.into();
         self
     }
 
     /// Sets how often the message may be forwarded.
     #[must_use]
     pub fn with_hop_limit(mut self, hop_limit: u32) -> Self {
-        self.envelope.hop_limit = hop_limit;
+        self.message.envelope.hop_limit = hop_limit;
         self
     }
 
     /// Sets the mailbox to which replies should go.
     #[must_use]
     pub fn with_reply_to(mut self, mailbox: impl Into<String>) -> Self {
-        self.envelope.reply_to = mailbox.into();
+        self.message.envelope.reply_to = mailbox.into();
         self
     }
 
     /// Sets the id that relates a reply to its request.
     #[must_use]
     pub fn with_correlation_id(mut self, id: impl Into<String>) -> Self {
-        self.envelope.correlation_id = id.into();
+        self.message.envelope.correlation_id = id.into();
         self
     }
 
     /// Sets the ordering key.
     #[must_use]
     pub fn with_ordering_key(mut self, key: impl Into<String>) -> Self {
-        self.envelope.ordering_key = key.into();
+        self.message.envelope.ordering_key = key.into();
         self
     }
 
@@ -189,26 +195,18 @@ impl Mail {
     pub fn with_ttl(self, ttl: Duration) -> Self {
         Self { ttl_ms: millis(ttl).max(1), ..self }
     }
+}
 
-    /// Whether an [`OutgoingMessage`] could express it.
-    pub fn is_plain(&self) -> bool {
-        self.envelope.is_empty()
-            && self.delay_ms == 0
-            && self.ttl_ms == 0
-            && self.forwards.is_empty()
-            && self.service.is_empty()
+/// Sends a message to its receiver with its envelope, except for the subject: only [`Mail::publication`] publishes.
+impl From<Message> for Mail {
+    fn from(mut message: Message) -> Self {
+        message.envelope.subject.clear();
+        Self { message, ..Self::default() }
     }
 }
 
-impl From<OutgoingMessage> for Mail {
-    fn from(OutgoingMessage { message, dedup_key }: OutgoingMessage) -> Self {
-        Self { message, dedup_key, ..Self::default() }
-    }
-}
-
-/// The outcome of sending a [`Mail`].
+/// The outcome of sending a [`Mail`]. Sessions store it as the result of `Commit`, so its encoding is frozen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct MailReceipt {
     /// The id of the message; for a duplicate, the id of the original. The copies of a publication have ids that begin with it.
     pub id: String,
@@ -220,10 +218,14 @@ pub struct MailReceipt {
     pub missed: u32,
 }
 
-impl From<SentMessage> for MailReceipt {
-    fn from(SentMessage { id, duplicate }: SentMessage) -> Self {
-        Self { id, duplicate, ..Self::default() }
-    }
+/// The part of a [`MailReceipt`] that the calls `Send` and `Ack` return. Sessions store it as their result, so its
+/// encoding is frozen.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SentMessage {
+    /// See [`MailReceipt::id`].
+    pub id: String,
+    /// See [`MailReceipt::duplicate`].
+    pub duplicate: bool,
 }
 
 impl From<MailReceipt> for SentMessage {
@@ -234,7 +236,6 @@ impl From<MailReceipt> for SentMessage {
 
 /// Acknowledgements, mail and changes of other records that take effect in one transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MailTransaction {
     /// The claims whose messages are deleted.
     pub claims: Vec<Claim>,
@@ -272,41 +273,8 @@ impl From<Vec<Mail>> for MailTransaction {
     }
 }
 
-impl From<Ack> for MailTransaction {
-    fn from(Ack { claims, send, transaction }: Ack) -> Self {
-        Self { claims, mail: send.into_iter().map(Mail::from).collect(), transaction }
-    }
-}
-
-/// A message that a consumer has claimed, with its envelope.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClaimedMail {
-    /// The message and the claim.
-    pub claimed: ClaimedMessage,
-    /// The envelope.
-    pub envelope: Envelope,
-}
-
-/// A dead letter with its envelope.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct DeadMail {
-    /// The dead letter.
-    pub dead_letter: DeadLetter,
-    /// The envelope.
-    pub envelope: Envelope,
-}
-
-impl DeadMail {
-    /// Combines the two.
-    pub fn new(dead_letter: DeadLetter, envelope: Envelope) -> Self {
-        Self { dead_letter, envelope }
-    }
-}
-
 /// A mailbox's subscription to a subject pattern.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Subscription {
     /// The mailbox. It gets each publication once, however many of its subscriptions match.
     pub mailbox: String,
@@ -335,56 +303,6 @@ impl Subscription {
     pub fn with_max_pending(self, max_pending: u64) -> Self {
         Self { max_pending, ..self }
     }
-}
-
-/// Counters of the messages that no consumer will get.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct DiscardedMail {
-    /// Deleted because the mailbox had more than its `max_messages`.
-    pub dropped: u64,
-    /// Deleted because of their own expiry, or the mailbox's `max_age_ms`.
-    pub expired: u64,
-    /// Publications that were not stored because the mailbox was full.
-    pub missed: u64,
-}
-
-/// The status of a mailbox, and what it has discarded.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct MailboxReport {
-    /// The messages, counted by their state.
-    pub status: MailboxStatus,
-    /// How many of the delayed messages are waiting for an earlier message with the same ordering key.
-    pub blocked: u64,
-    /// The messages that no consumer will get.
-    pub discarded: DiscardedMail,
-}
-
-/// The status of all mailboxes together, and what they have discarded.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct TotalsReport {
-    /// The messages, counted by their state.
-    pub totals: MailboxTotals,
-    /// The messages that no consumer will get.
-    pub discarded: DiscardedMail,
-}
-
-/// Consumer statistics of a mailbox. Rates are moving averages over about ten seconds. A new leader starts from zero.
-#[derive(Clone, Debug, Default, PartialEq)]
-#[non_exhaustive]
-pub struct MailboxActivity {
-    /// The name.
-    pub mailbox: String,
-    /// The receive calls that are waiting, or whose messages are still claimed.
-    pub consumers: u64,
-    /// Deliveries, including redeliveries.
-    pub deliveries_per_second: f64,
-    /// Acknowledged messages.
-    pub acknowledgements_per_second: f64,
-    /// Deliveries of messages that were delivered before.
-    pub redeliveries_per_second: f64,
 }
 
 /// The address of a node whose name is already used in another mesh. For all other nodes the address is the name. The address

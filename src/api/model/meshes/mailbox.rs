@@ -1,55 +1,6 @@
 //! Mailboxes: the messages to one receiver, as a work queue with claims, redelivery and dead letters.
 
-use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-
-use crate::model::mesh::{Message, Stored, Transaction};
-
-/// A message to be sent.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OutgoingMessage {
-    /// If its id is empty, the store chooses one. If its timestamp is 0, the store sets it to milliseconds since 1970.
-    pub message: Message,
-    /// If the sender has used this key for this receiver within the mailbox's window, the message is not stored. Empty: none.
-    pub dedup_key: String,
-}
-
-impl OutgoingMessage {
-    /// A message whose id and timestamp the store sets.
-    pub fn new(from: impl Into<String>, to: impl Into<String>, content: impl Into<Bytes>) -> Self {
-        Message { from: from.into(), to: to.into(), content: content.into(), ..Message::default() }.into()
-    }
-
-    /// Sets the id. An existing message with this id is overwritten if it is from or to the sender; otherwise the
-    /// request fails.
-    #[must_use]
-    pub fn with_id(mut self, id: impl Into<String>) -> Self {
-        self.message.id = id.into();
-        self
-    }
-
-    /// Sets the deduplication key.
-    #[must_use]
-    pub fn with_dedup_key(mut self, key: impl Into<String>) -> Self {
-        self.dedup_key = key.into();
-        self
-    }
-}
-
-impl From<Message> for OutgoingMessage {
-    fn from(message: Message) -> Self {
-        Self { message, dedup_key: String::new() }
-    }
-}
-
-/// The outcome of sending a message.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SentMessage {
-    /// The id of the message; for a duplicate, the id of the original.
-    pub id: String,
-    /// Whether it was dropped, because its deduplication key was used before.
-    pub duplicate: bool,
-}
+use crate::model::mesh::{Message, Stored};
 
 /// A request for the next messages of a mailbox.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -96,17 +47,6 @@ pub struct Claim {
     pub id: String,
     /// The token of the delivery.
     pub token: u64,
-}
-
-/// An acknowledgement, with the sends and changes that commit atomically with it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ack {
-    /// The claims whose messages are deleted.
-    pub claims: Vec<Claim>,
-    /// The messages to send.
-    pub send: Vec<OutgoingMessage>,
-    /// Preconditions, and changes of other records. It may be empty, and cannot require lists to be unchanged.
-    pub transaction: Transaction,
 }
 
 /// A negative acknowledgement: how claimed messages are released.
@@ -173,6 +113,10 @@ pub struct MailboxStatus {
     pub dead_letters: u64,
     /// How long ago the oldest ready or claimed message arrived, in milliseconds; 0 if there is none.
     pub oldest_age_ms: u64,
+    /// How many of the delayed messages are waiting for an earlier message with the same ordering key.
+    pub blocked: u64,
+    /// The messages that no consumer will get.
+    pub discarded: DiscardedMail,
 }
 
 impl MailboxStatus {
@@ -201,4 +145,32 @@ pub struct MailboxTotals {
     pub oldest_age_ms: u64,
     /// Whether there are more mailboxes than were counted.
     pub partial: bool,
+    /// The messages that no consumer will get.
+    pub discarded: DiscardedMail,
+}
+
+/// Counters of the messages that no consumer will get.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiscardedMail {
+    /// Deleted because the mailbox had more than its `max_messages`.
+    pub dropped: u64,
+    /// Deleted because of their own expiry, or the mailbox's `max_age_ms`.
+    pub expired: u64,
+    /// Publications that were not stored because the mailbox was full.
+    pub missed: u64,
+}
+
+/// Consumer statistics of a mailbox. Rates are moving averages over about ten seconds. A new leader starts from zero.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct MailboxActivity {
+    /// The name.
+    pub mailbox: String,
+    /// The receive calls that are waiting, or whose messages are still claimed.
+    pub consumers: u64,
+    /// Deliveries, including redeliveries.
+    pub deliveries_per_second: f64,
+    /// Acknowledged messages.
+    pub acknowledgements_per_second: f64,
+    /// Deliveries of messages that were delivered before.
+    pub redeliveries_per_second: f64,
 }

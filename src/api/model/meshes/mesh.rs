@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 
-use crate::model::consensus_log::{EntryId, Indexes, LogEntry};
+use crate::model::{
+    consensus_log::{EntryId, Indexes, LogEntry},
+    mail::Envelope,
+};
 
 /// A message between two mesh nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,6 +22,9 @@ pub struct Message {
     pub timestamp: i64,
     /// Set on reads if the content is too large to be returned inline; `content` is then empty.
     pub large: Option<LargeContent>,
+    /// Headers, destination, expiry and other metadata. A message that is stored or sent again keeps all of it but the
+    /// subject, which only a publication sets.
+    pub envelope: Envelope,
 }
 
 /// Describes content that is transferred in chunks.

@@ -1,108 +1,73 @@
-//! Conversions of mailboxes: outgoing messages, deliveries, settings and counts.
+//! Conversions of mailboxes: deliveries, dead letters, settings and counts.
 
-use super::{expected, list, required, stored, v1, version_of};
+use super::{expected, mail::split_envelope, present, stored, v1, version_of};
 use crate::{
     Error, Result,
     model::{
         mailbox::{
-            Ack, Claim, ClaimedMessage, DeadLetter, MailboxSettings, MailboxStatus, MailboxTotals, OutgoingMessage,
-            Receive, SentMessage, WhenFull,
+            Claim, ClaimedMessage, DeadLetter, DiscardedMail, MailboxActivity, MailboxSettings, MailboxStatus,
+            MailboxTotals, Receive, WhenFull,
         },
-        mesh::Transaction,
+        mesh::{Message, Stored},
     },
 };
 
-convert_struct!(SentMessage <=> SentMessage { id, duplicate });
 convert_struct!(Claim <=> Claim { id, token });
 convert_struct!(Receive <=> ReceiveRequest { mailbox, max_messages, wait_ms, claim_ms, lease, request_id });
+convert_struct!(DiscardedMail <=> DiscardedMail { dropped, expired, missed });
+convert_struct!(MailboxActivity <=> MailboxActivity {
+    mailbox, consumers, deliveries_per_second, acknowledgements_per_second, redeliveries_per_second,
+});
+try_convert_struct!(MailboxTotals <=> MailboxTotals {
+    mailboxes, ready, claimed, delayed, dead_letters, max_depth, oldest_age_ms, partial, discarded via present,
+});
+convert_page!(ListDeadLettersResponse, dead_letters, DeadLetter);
+convert_page!(ListMailboxesResponse, mailboxes, MailboxStatus);
+read_response!(ShowMailboxResponse, (MailboxStatus, MailboxSettings), |(status, settings)| Self {
+    status: Some(status.into()),
+    settings: Some(settings.into()),
+});
 
-impl From<MailboxTotals> for v1::MailboxTotals {
-    fn from(totals: MailboxTotals) -> Self {
-        let MailboxTotals { mailboxes, ready, claimed, delayed, dead_letters, max_depth, oldest_age_ms, partial } =
-            totals;
-        Self { mailboxes, ready, claimed, delayed, dead_letters, max_depth, oldest_age_ms, partial, discarded: None }
-    }
-}
-
-impl From<v1::MailboxTotals> for MailboxTotals {
-    fn from(totals: v1::MailboxTotals) -> Self {
-        let v1::MailboxTotals {
-            mailboxes,
-            ready,
-            claimed,
-            delayed,
-            dead_letters,
-            max_depth,
-            oldest_age_ms,
-            partial,
-            ..
-        } = totals;
-        Self { mailboxes, ready, claimed, delayed, dead_letters, max_depth, oldest_age_ms, partial }
-    }
-}
-
-impl From<OutgoingMessage> for v1::OutgoingMessage {
-    fn from(OutgoingMessage { message, dedup_key }: OutgoingMessage) -> Self {
-        Self { message: Some(message.into()), dedup_key }
-    }
-}
-
-impl TryFrom<v1::OutgoingMessage> for OutgoingMessage {
-    type Error = Error;
-
-    fn try_from(v1::OutgoingMessage { message, dedup_key }: v1::OutgoingMessage) -> Result<Self> {
-        Ok(Self { message: required("message", message)?.into(), dedup_key })
-    }
+/// The inverse of [`split_envelope`] and [`version_of`]. Errors: `Unexpected` if the response is incomplete.
+fn stored_message(
+    message: Option<v1::Message>,
+    envelope: Option<v1::Envelope>,
+    version: Option<v1::Version>,
+) -> Result<Stored<Message>> {
+    let envelope = envelope.map(Into::into).unwrap_or_default();
+    stored(Message { envelope, ..expected("message", message)?.into() }, version)
 }
 
 impl From<ClaimedMessage> for v1::Delivery {
     fn from(ClaimedMessage { stored, token, delivery_count, claim_ms }: ClaimedMessage) -> Self {
         let version = Some(version_of(&stored));
-        Self { message: Some(stored.value.into()), version, token, delivery_count, claim_ms, envelope: None }
+        let (message, envelope) = split_envelope(stored.value);
+        Self { message, version, token, delivery_count, claim_ms, envelope }
     }
 }
 
 impl TryFrom<v1::Delivery> for ClaimedMessage {
     type Error = Error;
 
-    fn try_from(v1::Delivery { message, version, token, delivery_count, claim_ms, .. }: v1::Delivery) -> Result<Self> {
-        Ok(Self { stored: stored(expected("message", message)?.into(), version)?, token, delivery_count, claim_ms })
+    fn try_from(delivery: v1::Delivery) -> Result<Self> {
+        let v1::Delivery { message, version, token, delivery_count, claim_ms, envelope } = delivery;
+        Ok(Self { stored: stored_message(message, envelope, version)?, token, delivery_count, claim_ms })
     }
 }
 
 impl From<DeadLetter> for v1::DeadLetter {
     fn from(DeadLetter { stored, delivery_count, reason }: DeadLetter) -> Self {
         let version = Some(version_of(&stored));
-        Self { message: Some(stored.value.into()), version, delivery_count, reason, envelope: None }
+        let (message, envelope) = split_envelope(stored.value);
+        Self { message, version, delivery_count, reason, envelope }
     }
 }
 
 impl TryFrom<v1::DeadLetter> for DeadLetter {
     type Error = Error;
 
-    fn try_from(v1::DeadLetter { message, version, delivery_count, reason, .. }: v1::DeadLetter) -> Result<Self> {
-        Ok(Self { stored: stored(expected("message", message)?.into(), version)?, delivery_count, reason })
-    }
-}
-
-impl v1::AckRequest {
-    /// The request for an acknowledgement. Errors: `InvalidArgument` if its transaction requires lists to be unchanged.
-    pub fn new(mailbox: String, Ack { claims, send, transaction }: Ack) -> Result<Self> {
-        let v1::TransactRequest { attempt, preconditions, changes, unchanged, .. } = transaction.into();
-        if !unchanged.is_empty() {
-            return Err(Error::invalid("unchanged", "", "cannot be part of an acknowledgement; use preconditions"));
-        }
-        Ok(Self { attempt, mailbox, claims: list::convert(claims), send: list::convert(send), preconditions, changes })
-    }
-}
-
-impl TryFrom<v1::AckRequest> for Ack {
-    type Error = Error;
-
-    fn try_from(request: v1::AckRequest) -> Result<Self> {
-        let v1::AckRequest { claims, send, preconditions, changes, .. } = request;
-        let transaction = Transaction::try_from(v1::TransactRequest { preconditions, changes, ..Default::default() })?;
-        Ok(Self { claims: list::convert(claims), send: list::try_convert("send", send)?, transaction })
+    fn try_from(v1::DeadLetter { message, version, delivery_count, reason, envelope }: v1::DeadLetter) -> Result<Self> {
+        Ok(Self { stored: stored_message(message, envelope, version)?, delivery_count, reason })
     }
 }
 
@@ -142,14 +107,27 @@ impl TryFrom<v1::MailboxSettings> for MailboxSettings {
 impl From<MailboxStatus> for v1::MailboxStatus {
     fn from(status: MailboxStatus) -> Self {
         let depth = status.depth();
-        let MailboxStatus { mailbox, ready, claimed, delayed, dead_letters, oldest_age_ms } = status;
-        Self { mailbox, depth, ready, claimed, delayed, dead_letters, oldest_age_ms, ..Self::default() }
+        let MailboxStatus { mailbox, ready, claimed, delayed, dead_letters, oldest_age_ms, blocked, discarded } =
+            status;
+        let discarded = Some(discarded.into());
+        Self { mailbox, depth, ready, claimed, delayed, dead_letters, oldest_age_ms, blocked, discarded }
     }
 }
 
 impl From<v1::MailboxStatus> for MailboxStatus {
     fn from(status: v1::MailboxStatus) -> Self {
-        let v1::MailboxStatus { mailbox, ready, claimed, delayed, dead_letters, oldest_age_ms, .. } = status;
-        Self { mailbox, ready, claimed, delayed, dead_letters, oldest_age_ms }
+        let v1::MailboxStatus {
+            mailbox,
+            depth: _,
+            ready,
+            claimed,
+            delayed,
+            dead_letters,
+            oldest_age_ms,
+            blocked,
+            discarded,
+        } = status;
+        let discarded = discarded.unwrap_or_default().into();
+        Self { mailbox, ready, claimed, delayed, dead_letters, oldest_age_ms, blocked, discarded }
     }
 }

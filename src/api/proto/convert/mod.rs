@@ -57,15 +57,18 @@ pub trait ReadResponse {
 }
 
 convert_struct!(LargeContent <=> LargeContent { size, chunks, crc32c });
+
 impl From<Message> for v1::Message {
-    fn from(Message { id, from, to, content, timestamp, large }: Message) -> Self {
-        Self { id, from, to, content, timestamp, large: optional::convert(large), envelope: None }
+    fn from(Message { id, from, to, content, timestamp, large, envelope }: Message) -> Self {
+        let envelope = (!envelope.is_empty()).then(|| Box::new(envelope.into()));
+        Self { id, from, to, content, timestamp, large: optional::convert(large), envelope }
     }
 }
 
 impl From<v1::Message> for Message {
-    fn from(v1::Message { id, from, to, content, timestamp, large, envelope: _ }: v1::Message) -> Self {
-        Self { id, from, to, content, timestamp, large: optional::convert(large) }
+    fn from(v1::Message { id, from, to, content, timestamp, large, envelope }: v1::Message) -> Self {
+        let envelope = envelope.map(|envelope| (*envelope).into()).unwrap_or_default();
+        Self { id, from, to, content, timestamp, large: optional::convert(large), envelope }
     }
 }
 
@@ -312,7 +315,7 @@ mod tests {
             to: "t".into(),
             content: "c".into(),
             timestamp: -1,
-            large: None,
+            ..Message::default()
         };
         let page = Page { items: vec![some(message.clone())], next_cursor: "next".into(), revision: 9 };
         let wire = v1::ListMessagesResponse::with_header(HEADER, page.clone());

@@ -207,8 +207,14 @@ mod tests {
             Condition::Exists,
             Condition::Missing,
         ];
-        let message =
-            Message { id: name(), from: "f".into(), to: "t".into(), content: "c".into(), timestamp: -1, large: None };
+        let message = Message {
+            id: name(),
+            from: "f".into(),
+            to: "t".into(),
+            content: "c".into(),
+            timestamp: -1,
+            ..Message::default()
+        };
         let mut transaction = Transaction {
             preconditions: records.iter().cloned().zip(conditions).collect(),
             unchanged: [

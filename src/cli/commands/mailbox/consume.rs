@@ -14,7 +14,7 @@ use meshstore_client::{
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
-use super::envelope::{self, HopArgs};
+use super::envelope::HopArgs;
 use crate::{
     commands::message,
     failure::Failure,
@@ -145,7 +145,6 @@ fn object(delivery: &Delivery) -> Value {
         members.insert("claim".into(), claim_text(delivery).into());
         members.insert("delivery_count".into(), delivery.delivery_count().into());
     }
-    envelope::put(&mut object, delivery.envelope());
     object
 }
 
@@ -155,7 +154,7 @@ fn text(delivery: &Delivery) -> String {
         ("from", output::key(&delivery.message().from)),
         ("delivery", delivery.delivery_count().to_string()),
     ];
-    fields.extend(envelope::fields(delivery.envelope()));
+    fields.extend(message::envelope::fields(delivery.envelope()));
     // Further lines are indented, so that they cannot be mistaken for another message.
     let indent = fields.iter().map(|(name, _)| name.len()).max().unwrap_or_default() + 2;
     let line_break = format!("\n{:indent$}", "");

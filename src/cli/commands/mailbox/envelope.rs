@@ -1,12 +1,11 @@
-//! The envelope of a message: the options that set it, and its rendering.
+//! The envelope of a message: the options that set it.
 
 use std::time::Duration;
 
 use clap::Args;
-use meshstore_client::mailbox::{Envelope, Mail};
-use serde_json::{Value, json};
+use meshstore_client::mailbox::Mail;
 
-use crate::{input::options::duration, output};
+use crate::input::options::duration;
 
 /// What can be set at each hop.
 #[derive(Args, Debug)]
@@ -67,7 +66,7 @@ fn time_to_live(text: &str) -> Result<Duration, String> {
 
 impl HopArgs {
     pub(super) fn apply_to(&self, mut mail: Mail) -> Mail {
-        mail.envelope.headers.extend(self.headers.iter().cloned().map(|Header { name, value }| (name, value)));
+        mail.message.envelope.headers.extend(self.headers.iter().cloned().map(|Header { name, value }| (name, value)));
         mail.with_delay(self.delay.unwrap_or_default())
     }
 }
@@ -75,7 +74,7 @@ impl HopArgs {
 impl EnvelopeArgs {
     pub(super) fn apply_to(self, mut mail: Mail) -> Mail {
         let Self { hop, origin, destination, hop_limit, ttl, reply_to, correlation_id, ordering_key } = self;
-        mail.envelope.origin = origin.unwrap_or_default();
+        mail.message.envelope.origin = origin.unwrap_or_default();
         if let Some(ttl) = ttl {
             mail = mail.with_ttl(ttl);
         }
@@ -86,46 +85,4 @@ impl EnvelopeArgs {
             .with_correlation_id(correlation_id.unwrap_or_default())
             .with_ordering_key(ordering_key.unwrap_or_default())
     }
-}
-
-/// Adds the envelope to the JSON of a message, unless it is empty.
-pub(super) fn put(object: &mut Value, envelope: &Envelope) {
-    if let Some(members) = object.as_object_mut().filter(|_| !envelope.is_empty()) {
-        let json = json!({
-            "subject": envelope.subject, "origin": envelope.origin, "destination": envelope.destination,
-            "hops": envelope.hops, "hop_limit": envelope.hop_limit, "expires_at_ms": envelope.expires_at_ms,
-            "reply_to": envelope.reply_to, "correlation_id": envelope.correlation_id,
-            "ordering_key": envelope.ordering_key, "headers": envelope.headers,
-        });
-        members.insert("envelope".into(), json);
-    }
-}
-
-/// The parts of the envelope that are set, for [`output::fields`].
-pub(super) fn fields(envelope: &Envelope) -> Vec<(&'static str, String)> {
-    let hops = match (envelope.hops, envelope.hop_limit) {
-        (0, 0) => String::new(),
-        (hops, 0) => hops.to_string(),
-        (hops, limit) => format!("{hops} of at most {limit}"),
-    };
-    let expires = if envelope.expires_at_ms == 0 { String::new() } else { output::time(envelope.expires_at_ms) };
-    let mut fields = vec![
-        ("subject", output::key(&envelope.subject)),
-        ("origin", output::key(&envelope.origin)),
-        ("destination", output::key(&envelope.destination)),
-        ("hops", hops),
-        ("expires", expires),
-        ("reply to", output::key(&envelope.reply_to)),
-        ("correlation id", output::key(&envelope.correlation_id)),
-        ("ordering key", output::key(&envelope.ordering_key)),
-    ];
-    fields.retain(|(_, value)| !value.is_empty());
-    fields.extend(envelope.headers.iter().map(|(name, value)| ("header", output::key(&format!("{name}={value}")))));
-    fields
-}
-
-/// Like [`fields`], but on one line, for a table cell.
-pub(super) fn cell(envelope: &Envelope) -> String {
-    let fields: Vec<String> = fields(envelope).iter().map(|(name, value)| format!("{name} {value}")).collect();
-    output::cell(&fields.join(", "))
 }

@@ -7,10 +7,9 @@ use meshstore_api::{
     limits,
     model::{millis, update_mask::UpdateMask},
 };
-use meshstore_client::mailbox::{DeadLetter, DeadMail, DiscardedMail, MailboxReport, MailboxSettings, WhenFull};
+use meshstore_client::mailbox::{DeadLetter, DiscardedMail, MailboxSettings, MailboxStatus, WhenFull};
 use serde_json::{Value, json};
 
-use super::envelope;
 use crate::{
     commands::message,
     failure::Failure,
@@ -110,25 +109,26 @@ fn format_duration(ms: u64) -> String {
     format!("{:?}", Duration::from_millis(ms))
 }
 
-fn status_object(MailboxReport { status, blocked, discarded, .. }: &MailboxReport) -> Value {
+fn status_object(status: &MailboxStatus) -> Value {
+    let DiscardedMail { dropped, expired, missed } = status.discarded;
     json!({
         "mailbox": status.mailbox, "depth": status.depth(), "ready": status.ready, "claimed": status.claimed,
         "delayed": status.delayed, "dead_letters": status.dead_letters, "oldest_age_ms": status.oldest_age_ms,
-        "blocked": blocked,
-        "discarded": { "dropped": discarded.dropped, "expired": discarded.expired, "missed": discarded.missed },
+        "blocked": status.blocked,
+        "discarded": { "dropped": dropped, "expired": expired, "missed": missed },
     })
 }
 
 const STATUS_COLUMNS: [&str; 9] =
     ["mailbox", "depth", "ready", "claimed", "delayed", "dead letters", "oldest", "blocked", "discarded"];
 
-fn status_row(MailboxReport { status, blocked, discarded, .. }: &MailboxReport) -> Vec<String> {
+fn status_row(status: &MailboxStatus) -> Vec<String> {
     let counts = [status.depth(), status.ready, status.claimed, status.delayed, status.dead_letters];
     let oldest = if status.ready + status.claimed == 0 { "-".into() } else { format_duration(status.oldest_age_ms) };
     let name = output::cell(&output::key(&status.mailbox));
     let mut row = vec![name];
     row.extend(counts.map(|count| count.to_string()));
-    row.extend([oldest, blocked.to_string(), discarded_text(discarded)]);
+    row.extend([oldest, status.blocked.to_string(), discarded_text(&status.discarded)]);
     row
 }
 
@@ -143,7 +143,7 @@ fn discarded_text(discarded: &DiscardedMail) -> String {
 pub(super) async fn list(session: &Session, prefix: &str, paging: &Paging) -> Result<(), Failure> {
     let mailboxes = session.reader()?.mailboxes();
     let Listing { items: found, next_cursor, revision } =
-        paging.fetch(mailboxes.all_reports(prefix), mailboxes.reports(prefix, paging.request())).await?;
+        paging.fetch(mailboxes.list_all(prefix), mailboxes.list(prefix, paging.request())).await?;
     let items = found.iter().map(status_object).collect();
     session
         .out
@@ -152,7 +152,7 @@ pub(super) async fn list(session: &Session, prefix: &str, paging: &Paging) -> Re
 
 pub(super) async fn show(session: &Session, name: String) -> Result<(), Failure> {
     let mailbox = session.reader()?.mailbox(name);
-    let report = mailbox.report().await?;
+    let status = mailbox.status().await?;
     let settings = mailbox.settings().await?;
     let claim_ms = settings.claim_ms.unwrap_or(limits::CLAIM_DEFAULT_MS);
     let dedup_window_ms = settings.dedup_window_ms.unwrap_or(limits::DEDUP_WINDOW_DEFAULT_MS);
@@ -160,7 +160,7 @@ pub(super) async fn show(session: &Session, name: String) -> Result<(), Failure>
         WhenFull::DropOldest => "drop-oldest",
         WhenFull::Refuse => "refuse",
     };
-    let mut object = status_object(&report);
+    let mut object = status_object(&status);
     if let Value::Object(members) = &mut object {
         let settings = json!({
             "max_messages": settings.max_messages, "when_full": when_full, "max_age_ms": settings.max_age_ms,
@@ -170,7 +170,7 @@ pub(super) async fn show(session: &Session, name: String) -> Result<(), Failure>
     }
     session.out.print(&object, || {
         let limit = |limit: Option<String>| limit.unwrap_or_else(|| "-".into());
-        let mut lines: Vec<_> = STATUS_COLUMNS.into_iter().zip(status_row(&report)).collect();
+        let mut lines: Vec<_> = STATUS_COLUMNS.into_iter().zip(status_row(&status)).collect();
         lines.extend([
             ("max messages", limit(settings.max_messages.map(|max| format!("{max}, then {when_full}")))),
             ("max age", limit(settings.max_age_ms.map(format_duration))),
@@ -185,27 +185,20 @@ pub(super) async fn show(session: &Session, name: String) -> Result<(), Failure>
 pub(super) async fn dead_letters(session: &Session, name: String, paging: &Paging) -> Result<(), Failure> {
     let mailbox = session.reader()?.mailbox(name);
     let Listing { items: found, next_cursor, revision } =
-        paging.fetch(mailbox.all_dead_mail(), mailbox.dead_mail(paging.request())).await?;
+        paging.fetch(mailbox.all_dead_letters(), mailbox.dead_letters(paging.request())).await?;
     let mut columns = vec!["id", "from", "deliveries", "reason", "content"];
-    let mut rows: Vec<_> = found.iter().map(|mail| dead_letter_row(&mail.dead_letter)).collect();
-    if found.iter().any(|mail| !mail.envelope.is_empty()) {
-        columns.push("envelope");
-        for (row, mail) in rows.iter_mut().zip(&found) {
-            row.push(envelope::cell(&mail.envelope));
-        }
-    }
+    let mut rows: Vec<_> = found.iter().map(dead_letter_row).collect();
+    message::envelope::add_column(&mut columns, &mut rows, found.iter().map(|letter| &letter.stored.value.envelope));
     let items = found.iter().map(dead_letter_object).collect();
     session.out.list(&columns, List { items, rows, next_cursor, revision })
 }
 
-fn dead_letter_object(mail: &DeadMail) -> Value {
-    let DeadLetter { stored, delivery_count, reason } = &mail.dead_letter;
+fn dead_letter_object(DeadLetter { stored, delivery_count, reason }: &DeadLetter) -> Value {
     let mut object = message::object(stored);
     if let Value::Object(members) = &mut object {
         members.insert("delivery_count".into(), (*delivery_count).into());
         members.insert("reason".into(), reason.as_str().into());
     }
-    envelope::put(&mut object, &mail.envelope);
     object
 }
 

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use meshstore_api::limits;
-use meshstore_client::mailbox::{Mail, MailReceipt, OutgoingMessage};
+use meshstore_client::mailbox::{Committed, Mail, MailReceipt};
 use serde_json::json;
 
 use super::envelope::EnvelopeArgs;
@@ -58,19 +58,10 @@ impl Send {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         let Self { from, to, id, dedup_key, envelope, content } = self;
         let content = input::bytes_up_to(&input::or_stdin(content)?, limits::VALUE_BYTES)?;
-        let message = OutgoingMessage::new(from, to, content)
-            .with_id(id.unwrap_or_default())
-            .with_dedup_key(dedup_key.unwrap_or_default());
-        let mail = envelope.apply_to(message.clone().into());
-        let mailboxes = session.writer()?.mailboxes();
-        // Nodes of earlier releases accept plain messages only through `send`.
-        let (revision, receipts) = if mail.is_plain() {
-            let sent = mailboxes.send(vec![message]).await?;
-            (sent.revision, sent.messages.into_iter().map(MailReceipt::from).collect())
-        } else {
-            let committed = mailboxes.commit_mail(vec![mail]).await?;
-            (committed.revision, committed.receipts)
-        };
+        let mail =
+            Mail::new(from, to, content).with_id(id.unwrap_or_default()).with_dedup_key(dedup_key.unwrap_or_default());
+        let Committed { revision, receipts } =
+            session.writer()?.mailboxes().commit_mail(vec![envelope.apply_to(mail)]).await?;
         for MailReceipt { id, duplicate, .. } in receipts {
             let json = json!({ "id": id, "duplicate": duplicate, "revision": revision });
             session.out.print(&json, || match duplicate {
@@ -87,9 +78,9 @@ impl Publish {
         let Self { from, subject, dedup_key, envelope, content, .. } = self;
         let content = input::bytes_up_to(&input::or_stdin(content)?, limits::VALUE_BYTES)?;
         let mail = Mail::publication(from, subject, content).with_dedup_key(dedup_key.unwrap_or_default());
-        let committed = session.writer()?.mailboxes().commit_mail(vec![envelope.apply_to(mail)]).await?;
-        let revision = committed.revision;
-        for MailReceipt { id, duplicate, subscribers, missed, .. } in committed.receipts {
+        let Committed { revision, receipts } =
+            session.writer()?.mailboxes().commit_mail(vec![envelope.apply_to(mail)]).await?;
+        for MailReceipt { id, duplicate, subscribers, missed } in receipts {
             let json = json!({
                 "id": id, "duplicate": duplicate, "subscribers": subscribers, "missed": missed, "revision": revision,
             });

@@ -1,6 +1,7 @@
 //! `meshstore message`: messages between mesh nodes.
 
 pub(crate) mod content;
+pub(crate) mod envelope;
 mod retention;
 
 use std::path::PathBuf;
@@ -149,7 +150,7 @@ impl Store {
         };
         let id = id.unwrap_or_else(|| format!("{:032x}", RealClock.random()));
         let timestamp = timestamp.unwrap_or_else(|| i64::try_from(RealClock.wall_ms()).unwrap_or(i64::MAX));
-        let message = Message { id: id.clone(), from, to, content: content.into(), timestamp, large: None };
+        let message = Message { id: id.clone(), from, to, content: content.into(), timestamp, ..Message::default() };
         let written = content::store(&session.writer()?.messages(), message).await?;
         let json = serde_json::json!({ "id": id, "revision": written.revision, "leader_id": written.leader_id });
         session.out.print(&json, || {
@@ -172,13 +173,15 @@ impl ListArguments {
         let Listing { items: found, next_cursor, revision } =
             paging.fetch(messages.list_all(filter.clone()), messages.list(filter, paging.request())).await?;
         let items = found.iter().map(object).collect();
-        let list = List { items, rows: found.iter().map(row).collect(), next_cursor, revision };
-        session.out.list(&["timestamp", "id", "from", "to", "content", "revision"], list)
+        let mut columns = vec!["timestamp", "id", "from", "to", "content", "revision"];
+        let mut rows: Vec<_> = found.iter().map(row).collect();
+        envelope::add_column(&mut columns, &mut rows, found.iter().map(|stored| &stored.value.envelope));
+        session.out.list(&columns, List { items, rows, next_cursor, revision })
     }
 }
 
 pub(crate) fn object(stored: &Stored<Message>) -> Value {
-    let Message { id, from, to, content, timestamp, large } = &stored.value;
+    let Message { id, from, to, content, timestamp, large, envelope } = &stored.value;
     let mut object = Map::new();
     object.insert("id".into(), id.as_str().into());
     object.insert("from".into(), from.as_str().into());
@@ -191,19 +194,19 @@ pub(crate) fn object(stored: &Stored<Message>) -> Value {
         }
     }
     output::put_version(&mut object, stored);
+    if !envelope.is_empty() {
+        object.insert("envelope".into(), envelope::object(envelope));
+    }
     Value::Object(object)
 }
 
 fn text(stored: &Stored<Message>) -> String {
     let Message { id, from, to, timestamp, .. } = &stored.value;
     let visible = |text: &str| output::visible(text).into_owned();
-    let mut lines = vec![
-        ("id", visible(id)),
-        ("from", visible(from)),
-        ("to", visible(to)),
-        ("timestamp", timestamp.to_string()),
-        ("content", content::display(&stored.value)),
-    ];
+    let mut lines =
+        vec![("id", visible(id)), ("from", visible(from)), ("to", visible(to)), ("timestamp", timestamp.to_string())];
+    lines.extend(envelope::fields(&stored.value.envelope));
+    lines.push(("content", content::display(&stored.value)));
     lines.extend(output::version_fields(stored));
     output::fields(&lines)
 }

@@ -134,7 +134,8 @@ fn mailboxes_json(totals: &MailboxTotals) -> Value {
 }
 
 fn mailboxes_text(totals: &MailboxTotals) -> String {
-    let MailboxTotals { mailboxes, ready, claimed, delayed, dead_letters, max_depth, oldest_age_ms, partial } = totals;
+    let MailboxTotals { mailboxes, ready, claimed, delayed, dead_letters, max_depth, oldest_age_ms, partial, .. } =
+        totals;
     let qualifier = if *partial { "the first " } else { "" };
     let oldest = Duration::from_millis(*oldest_age_ms);
     format!(

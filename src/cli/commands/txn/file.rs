@@ -300,7 +300,7 @@ fn change(step: Step) -> Result<Change, String> {
         Step::SaveConfig { key, value } => Change::SaveConfig { key, value_json: value.get().into() },
         Step::StoreMessage { id, from, to, content, content_base64, timestamp } => {
             let content = bytes("content", content, content_base64)?;
-            Change::StoreMessage(Message { id, from, to, content, timestamp, large: None })
+            Change::StoreMessage(Message { id, from, to, content, timestamp, ..Message::default() })
         }
         Step::AppendEntry { group, term, index, entry } => {
             Change::AppendEntry { group, entry: LogEntry { term, index, entry_json: entry.get().into() } }

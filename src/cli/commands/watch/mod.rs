@@ -445,10 +445,12 @@ fn line(revision: u64, sign: char, change: &Watched, resynced: bool) -> String {
 }
 
 fn message_text(stored: &Stored<Message>) -> String {
-    let Message { from, to, content, timestamp, large, .. } = &stored.value;
+    let Message { from, to, content, timestamp, large, envelope, .. } = &stored.value;
     let content = match large {
         Some(large) => format!("({} bytes)", large.size),
         None => cell(&display_bytes(content)),
     };
-    format!("{} -> {} at {timestamp}: {content}", visible(from), visible(to))
+    let envelope =
+        if envelope.is_empty() { String::new() } else { format!(" ({})", message::envelope::cell(envelope)) };
+    format!("{} -> {} at {timestamp}{envelope}: {content}", visible(from), visible(to))
 }

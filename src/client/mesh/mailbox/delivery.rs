@@ -13,7 +13,8 @@ use meshstore_api::{
     Error, Result,
     model::{
         kind,
-        mail::{ClaimedMail, SERVICE_HEADER, request_of},
+        mail::{SERVICE_HEADER, request_of},
+        mailbox::ClaimedMessage,
         millis,
         trace::{TRACEPARENT, TRACESTATE},
     },
@@ -21,10 +22,7 @@ use meshstore_api::{
 };
 use opentelemetry::{Context, trace::FutureExt};
 
-use super::{
-    Ack, Claim, ClaimedMessage, Committed, Envelope, Mail, MailReceipt, MailTransaction, Mailbox, Nack,
-    OutgoingMessage, Sent,
-};
+use super::{Claim, Committed, Envelope, Mail, MailReceipt, MailTransaction, Mailbox, Nack};
 use crate::{Message, ReadMode, Stored, Transaction, Written};
 
 /// A message that this consumer has claimed. If it is dropped, the message is delivered again when the claim expires.
@@ -36,14 +34,13 @@ use crate::{Message, ReadMode, Stored, Transaction, Written};
 pub struct Delivery {
     mailbox: Arc<Mailbox>,
     claimed: ClaimedMessage,
-    envelope: Envelope,
     /// Shared by its clones, so that a runner does not settle a message that the handler has already settled.
     is_settled: Arc<AtomicBool>,
 }
 
 impl Delivery {
-    pub(super) fn new(mailbox: Arc<Mailbox>, ClaimedMail { claimed, envelope }: ClaimedMail) -> Self {
-        Self { mailbox, claimed, envelope, is_settled: Arc::default() }
+    pub(super) fn new(mailbox: Arc<Mailbox>, claimed: ClaimedMessage) -> Self {
+        Self { mailbox, claimed, is_settled: Arc::default() }
     }
 
     /// The message. Content of more than 1 MiB is missing; see [`content`](Self::content).
@@ -58,23 +55,23 @@ impl Delivery {
 
     /// What the message carries besides its content. It is empty if the sender gave none.
     pub fn envelope(&self) -> &Envelope {
-        &self.envelope
+        &self.message().envelope
     }
 
     /// The service to which the message was sent, if it was sent to one.
     pub fn service(&self) -> Option<&str> {
-        self.envelope.headers.get(SERVICE_HEADER).map(String::as_str)
+        self.envelope().headers.get(SERVICE_HEADER).map(String::as_str)
     }
 
     /// Whether the sender waits for a [reply](Self::reply) in [`Mailbox::request`].
     pub fn is_request(&self) -> bool {
-        request_of(&self.envelope.reply_to).is_some()
+        request_of(&self.envelope().reply_to).is_some()
     }
 
     /// The OpenTelemetry context in which the message was sent, as the parent for a handler's span. It is empty if the message has
     /// no valid header `traceparent`.
     pub fn trace_context(&self) -> Context {
-        let header = |name: &str| self.envelope.headers.get(name).map(String::as_str);
+        let header = |name: &str| self.envelope().headers.get(name).map(String::as_str);
         telemetry::context_of_headers(header(TRACEPARENT), header(TRACESTATE))
     }
 
@@ -109,7 +106,7 @@ impl Delivery {
     }
 
     /// Deletes the message.
-    pub async fn ack(&self) -> Result<Sent> {
+    pub async fn ack(&self) -> Result<Committed> {
         self.settle(self.mailbox.ack([self.claim()])).await
     }
 
@@ -124,7 +121,7 @@ impl Delivery {
     ///
     /// Errors: `InvalidArgument` if the message has no `reply_to`.
     pub fn reply_mail(&self, content: impl Into<Bytes>) -> Result<Mail> {
-        let Envelope { reply_to, correlation_id, .. } = &self.envelope;
+        let Envelope { reply_to, correlation_id, .. } = self.envelope();
         if reply_to.is_empty() {
             return Err(Error::invalid("reply_to", "", "is not set, so the sender of this message expects no reply"));
         }
@@ -145,16 +142,16 @@ impl Delivery {
     /// Deletes the message and sends another in the same transaction, so that the hop happens exactly once. The new
     /// message gets this one's envelope. Its content can have up to 1 MiB, unless it is identical to this message's
     /// content.
-    pub async fn forward(&self, to: impl Into<String>, content: impl Into<Bytes>) -> Result<Sent> {
+    pub async fn forward(&self, to: impl Into<String>, content: impl Into<Bytes>) -> Result<Committed> {
         let content = content.into();
         let mail = if self.has_large_content(&content) {
             self.relayed(to)
-        } else if self.envelope.is_empty() {
-            return self.commit(vec![self.mailbox.message_to(to, content)], Transaction::default()).await;
+        } else if self.envelope().is_empty() {
+            self.mailbox.mail_to(to, content)
         } else {
             self.relayed(to).with_content(content)
         };
-        Ok(self.commit_mail(vec![mail]).await?.into_sent())
+        self.commit_mail(vec![mail]).await
     }
 
     /// Whether the message is a large one, and has this content.
@@ -163,9 +160,9 @@ impl Delivery {
         self.message().large.is_some_and(|large| large.size == size && large.crc32c == crc32c::crc32c(content))
     }
 
-    /// Deletes the message, sends others and changes records, in one transaction; see [`Mailbox::commit`].
-    pub async fn commit(&self, send: Vec<OutgoingMessage>, transaction: Transaction) -> Result<Sent> {
-        self.settle(self.mailbox.commit(Ack { claims: vec![self.claim()], send, transaction })).await
+    /// Deletes the message, sends mail and changes records: [`commit_mail`](Self::commit_mail) of these two parts.
+    pub async fn commit(&self, mail: Vec<Mail>, transaction: Transaction) -> Result<Committed> {
+        self.commit_mail(MailTransaction { claims: Vec::new(), mail, transaction }).await
     }
 
     /// Deletes the message in a transaction that also sends, forwards or publishes mail; see [`Mailbox::commit_mail`].

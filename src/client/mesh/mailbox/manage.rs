@@ -9,10 +9,7 @@ use meshstore_api::{
     },
 };
 
-use super::{
-    DeadLetter, DeadMail, Mailbox, MailboxActivity, MailboxReport, MailboxSettings, MailboxStatus, MailboxTotals,
-    Mailboxes, TotalsReport,
-};
+use super::{DeadLetter, Mailbox, MailboxActivity, MailboxSettings, MailboxStatus, MailboxTotals, Mailboxes};
 use crate::{Page, PageRequest, Written, pages, transport::endpoints::Preference};
 
 impl Mailboxes {
@@ -20,7 +17,8 @@ impl Mailboxes {
     ///
     /// Errors: `InvalidArgument` if the cursor is not from this list; `ViewTooOld` if its revision can no longer be read.
     pub async fn list(&self, prefix: &str, page: PageRequest) -> Result<Page<MailboxStatus>> {
-        Ok(pages::map(self.reports(prefix, page).await?, |report| report.status))
+        let request = v1::ListMailboxesRequest { read: None, prefix: prefix.into(), page: Some(page.into()) };
+        self.client.read(request).await?.try_into()
     }
 
     /// All mailboxes that have messages and whose names start with `prefix`, at one revision.
@@ -30,27 +28,11 @@ impl Mailboxes {
         pages::all(|page| self.list(prefix, page)).await
     }
 
-    /// Like [`list`](Self::list), with blocked and discarded messages.
-    pub async fn reports(&self, prefix: &str, page: PageRequest) -> Result<Page<MailboxReport>> {
-        let request = v1::ListMailboxesRequest { read: None, prefix: prefix.into(), page: Some(page.into()) };
-        self.client.read(request).await?.try_into()
-    }
-
-    /// Like [`list_all`](Self::list_all), with blocked and discarded messages.
-    pub async fn all_reports(&self, prefix: &str) -> Result<Vec<MailboxReport>> {
-        pages::all(|page| self.reports(prefix, page)).await
-    }
-
     /// The message totals across all mailboxes; `None` if the cluster has not used mailboxes yet.
     ///
     /// Errors: as for any read.
     pub async fn totals(&self) -> Result<Option<MailboxTotals>> {
-        Ok(self.totals_report().await?.map(|report| report.totals))
-    }
-
-    /// Like [`totals`](Self::totals), with discarded messages.
-    pub async fn totals_report(&self) -> Result<Option<TotalsReport>> {
-        Ok(self.client.read(v1::CountMailboxesRequest { read: None }).await?.totals.map(Into::into))
+        self.client.read(v1::CountMailboxesRequest { read: None }).await?.totals.map(TryInto::try_into).transpose()
     }
 
     /// The consumers and rates of the mailboxes that were consumed in the last minute and whose names start with
@@ -82,11 +64,6 @@ impl Mailbox {
     ///
     /// Errors: `InvalidArgument` if the cursor is not from this list; `ViewTooOld` if its revision can no longer be read.
     pub async fn dead_letters(&self, page: PageRequest) -> Result<Page<DeadLetter>> {
-        Ok(pages::map(self.dead_mail(page).await?, |mail| mail.dead_letter))
-    }
-
-    /// Like [`dead_letters`](Self::dead_letters), with their envelopes.
-    pub async fn dead_mail(&self, page: PageRequest) -> Result<Page<DeadMail>> {
         let request = |page: PageRequest| v1::ListDeadLettersRequest {
             read: None,
             mailbox: self.name.clone(),
@@ -100,11 +77,6 @@ impl Mailbox {
     /// Errors: as for [`dead_letters`](Self::dead_letters).
     pub async fn all_dead_letters(&self) -> Result<Vec<DeadLetter>> {
         pages::all(|page| self.dead_letters(page)).await
-    }
-
-    /// Like [`all_dead_letters`](Self::all_dead_letters), with their envelopes.
-    pub async fn all_dead_mail(&self) -> Result<Vec<DeadMail>> {
-        pages::all(|page| self.dead_mail(page)).await
     }
 
     /// Puts up to 1,000 dead letters back into the queue, all or none. Returns their number.
@@ -182,15 +154,10 @@ impl Mailbox {
         expected("settings", self.show().await?.settings)?.try_into()
     }
 
-    /// How many messages the mailbox has, and how old they are.
+    /// How many messages the mailbox has in each state, how old they are, and how many it has discarded.
     ///
     /// Errors: as for any read.
     pub async fn status(&self) -> Result<MailboxStatus> {
-        Ok(self.report().await?.status)
-    }
-
-    /// Like [`status`](Self::status), with blocked and discarded messages.
-    pub async fn report(&self) -> Result<MailboxReport> {
         Ok(expected("status", self.show().await?.status)?.into())
     }
 

@@ -14,13 +14,10 @@ mod subscriptions;
 use std::time::Duration;
 
 pub use meshstore_api::model::{
-    mail::{
-        DeadMail, DiscardedMail, Envelope, Mail, MailReceipt, MailTransaction, MailboxActivity, MailboxReport,
-        Subscription, TotalsReport,
-    },
+    mail::{Envelope, Mail, MailReceipt, MailTransaction, Subscription},
     mailbox::{
-        Ack, Claim, ClaimedMessage, DeadLetter, MailboxSettings, MailboxStatus, MailboxTotals, Nack, OutgoingMessage,
-        SentMessage, WhenFull,
+        Claim, DeadLetter, DiscardedMail, MailboxActivity, MailboxSettings, MailboxStatus, MailboxTotals, Nack,
+        WhenFull,
     },
 };
 
@@ -29,7 +26,7 @@ pub use self::{
     consumer::Consumer,
     delivery::Delivery,
     request::{Recipient, Reply},
-    send::{Committed, Sent},
+    send::Committed,
 };
 use crate::Client;
 

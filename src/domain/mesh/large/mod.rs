@@ -28,7 +28,6 @@ use meshstore_api::{
     model::{
         Entry, Key, ScopeId,
         keyspace::{self, INDEX_MESSAGE_UPLOAD, NO_SCOPE},
-        mail::Envelope,
         mesh::{Chunk, LargeContent, Message, Stored, UploadHeader},
         transaction::{Compare, Operation, Put, Relation, ScopeField, Transaction},
     },
@@ -132,18 +131,12 @@ pub fn chunk(upload: UploadId, chunk: Chunk) -> Write {
 /// Stores the message of an upload, if all of its content has arrived. Otherwise the write fails with `Refused`.
 pub fn finish(upload: UploadId, message: Message, content: LargeContent) -> Result<Write> {
     let key = message::check(&message)?;
-    let Message { from, to, timestamp, .. } = message;
     let external = ExternalContent::new(upload.0, content);
-    let mut entries = index::entries(&from, &to, timestamp);
-    entries.push(reference(&external));
-    let value =
-        MessageRecord { from, to, timestamp, body: Body::Upload(external), envelope: Envelope::default() }.encode();
+    let mut put = message::put(message, Body::Upload(external));
+    put.entries.push(reference(&external));
     let all_bytes_arrived =
         Compare::Value { key: upload.open_key(), relation: Relation::Equal, to: encode_counter(content.size) };
-    let then = vec![
-        Operation::Put { key, put: Put { entries, ..Put::value(value) } },
-        Operation::Delete { key: upload.open_key() },
-    ];
+    let then = vec![Operation::Put { key, put }, Operation::Delete { key: upload.open_key() }];
     Ok(Write {
         transaction: Transaction { compares: vec![all_bytes_arrived], then, otherwise: vec![] },
         meaning: Meaning::on_failed_compare(not_open()),

@@ -7,7 +7,6 @@ use meshstore_api::{
     model::{
         keyspace::{self, INDEX_MESSAGE_DEAD},
         kind,
-        mail::DeadMail,
         mailbox::DeadLetter,
         mesh::{Page, PageRequest},
         transaction::{Operation, Put},
@@ -19,7 +18,6 @@ use super::{
     BATCH_BYTES, check_mailbox,
     enqueue::stores_messages,
     entry::{self, Deliveries, QueueEntry, QueuedMessage, State},
-    receive::response_bytes,
 };
 use crate::{
     Write,
@@ -49,24 +47,17 @@ impl List {
 
     /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not issue.
     pub fn read(&self, view: &View) -> Result<Page<DeadLetter>> {
-        let Page { items, next_cursor, revision } = self.read_mail(view)?;
-        Ok(Page { items: items.into_iter().map(|mail| mail.dead_letter).collect(), next_cursor, revision })
-    }
-
-    /// Like [`read`](Self::read), with the envelopes.
-    #[doc(hidden)]
-    pub fn read_mail(&self, view: &View) -> Result<Page<DeadMail>> {
         let fetch = |start: &[u8], end: Option<&[u8]>, limit| {
             let entries = view.entries(INDEX_MESSAGE_DEAD, start, end, limit)?;
             Ok(entries.into_iter().map(|found| (found.position.clone(), found)).collect())
         };
         self.pager.read(view, fetch, |_, found: IndexEntry| {
             let message = QueuedMessage::at(view, &found)?;
-            let (stored, envelope) = message.decode(view)?;
-            let bytes = message.key.as_bytes().len() + response_bytes(&message, &stored.value.content, &envelope);
+            let stored = message.decode(view)?;
+            let bytes = message.key.as_bytes().len() + message::response_bytes(&message.record, &stored.value);
             let Deliveries { count: delivery_count, reason, .. } = message.entry.deliveries;
             let bytes = bytes + reason.len();
-            Ok((DeadMail::new(DeadLetter { stored, delivery_count, reason }, envelope), bytes))
+            Ok((DeadLetter { stored, delivery_count, reason }, bytes))
         })
     }
 }

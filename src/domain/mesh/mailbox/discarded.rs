@@ -9,7 +9,7 @@ use meshstore_api::{
     limits,
     model::{
         Key, Record, ScopeId, keyspace,
-        mail::DiscardedMail,
+        mailbox::DiscardedMail,
         transaction::{Compare, Operation, Put},
     },
 };

@@ -12,7 +12,6 @@ use meshstore_api::{
             INDEX_MESSAGE_BLOCKED, INDEX_MESSAGE_CLAIMED, INDEX_MESSAGE_DEAD, INDEX_MESSAGE_DELAYED,
             INDEX_MESSAGE_ORDER, INDEX_MESSAGE_PARKED, INDEX_MESSAGE_READY,
         },
-        mail::Envelope,
         mesh::{Message, Stored},
         transaction::{Compare, Operation},
     },
@@ -220,8 +219,8 @@ impl QueuedMessage {
         Self::read(view, found.record_key.clone())?.ok_or_else(missing)
     }
 
-    pub(super) fn decode(&self, view: &View) -> Result<(Stored<Message>, Envelope)> {
-        message::decode_with_envelope(view, &self.key, &self.record)
+    pub(super) fn decode(&self, view: &View) -> Result<Stored<Message>> {
+        message::decode(view, &self.key, &self.record)
     }
 
     /// The position of the message in its queue.

@@ -3,16 +3,17 @@
 use meshstore_api::{
     Error, Result, limits,
     model::{
+        Entry,
         mail::Envelope,
         trace::{TRACEPARENT, TRACESTATE},
     },
 };
 
-use super::{send::TraceContext, topics};
+use super::{entry::QueueEntry, expiry, send::TraceContext, topics};
 use crate::check::{check_count, check_length};
 
 /// Checks the envelope of a new message. Errors: `InvalidArgument`.
-pub(super) fn check(envelope: &Envelope) -> Result<()> {
+pub(in crate::mesh) fn check(envelope: &Envelope) -> Result<()> {
     let texts = [
         ("envelope.origin", &envelope.origin),
         ("envelope.destination", &envelope.destination),
@@ -49,7 +50,7 @@ fn check_headers(envelope: &Envelope) -> Result<()> {
 }
 
 /// Fills in the defaults of a new message from `sender`.
-pub(super) fn complete(envelope: &mut Envelope, sender: &str) {
+pub(in crate::mesh) fn complete(envelope: &mut Envelope, sender: &str) {
     if envelope.destination.is_empty() {
         return;
     }
@@ -59,6 +60,17 @@ pub(super) fn complete(envelope: &mut Envelope, sender: &str) {
     if envelope.hop_limit == 0 {
         envelope.hop_limit = limits::HOP_LIMIT_DEFAULT;
     }
+}
+
+/// The index entries that put the expiry and the ordering key of a stored message into effect. The message starts out
+/// ready; a consumer blocks it if an earlier one has its key.
+pub(in crate::mesh) fn entries(envelope: &Envelope, mailbox: &str) -> Vec<Entry> {
+    let mut entries = Vec::from_iter(expiry::entry(envelope.expires_at_ms));
+    if !envelope.ordering_key.is_empty() {
+        let ordering_key = envelope.ordering_key.clone();
+        entries.extend(QueueEntry { ordering_key, ..QueueEntry::new(mailbox.into(), 0) }.entries());
+    }
+    entries
 }
 
 /// The envelope of a message from `sender` after one more hop, with the headers of `added`. Errors: `InvalidArgument`.

@@ -27,7 +27,7 @@ pub mod dead_letters;
 pub mod discarded;
 mod enqueue;
 mod entry;
-mod envelope;
+pub(super) mod envelope;
 mod expiry;
 pub mod moves;
 mod ordering;

@@ -13,7 +13,6 @@ use meshstore_api::{
     model::{
         Key,
         keyspace::{INDEX_MESSAGE_CLAIMED, INDEX_MESSAGE_DELAYED, INDEX_MESSAGE_READY},
-        mail::{ClaimedMail, Envelope},
         mailbox::{ClaimedMessage, Receive},
     },
 };
@@ -25,7 +24,7 @@ use super::{
     expiry, ordering, settings,
     settle::release_claimed,
 };
-use crate::{Write, check::check_count, lease};
+use crate::{Write, check::check_count, lease, mesh::message};
 
 /// The largest token. Numbers up to 2^53 - 1 are exact in every JSON parser.
 const MAX_TOKEN: u64 = (1 << 53) - 1;
@@ -40,8 +39,6 @@ pub struct Selection {
     pub write: Write,
     /// The keys of the messages.
     pub keys: Vec<Key>,
-    /// The messages that are delivered to the caller.
-    pub claimed: Vec<ClaimedMessage>,
 }
 
 /// One call's attempt to claim messages.
@@ -69,7 +66,7 @@ pub struct Claimed {
     /// The keys of all messages that it changes.
     pub keys: Vec<Key>,
     /// The messages delivered to the caller, in order of arrival.
-    pub mail: Vec<ClaimedMail>,
+    pub mail: Vec<ClaimedMessage>,
     /// Whether it may have left messages that another call can claim now.
     pub leaves_more: bool,
 }
@@ -146,11 +143,6 @@ pub(super) fn claimed_by(
 /// The messages that an earlier attempt of a call has claimed, if their claims have not expired. `now_ms` is the
 /// current log time.
 pub fn resume(view: &View, request: &Receive, now_ms: u64) -> Result<Vec<ClaimedMessage>> {
-    Ok(resume_mail(view, request, now_ms)?.into_iter().map(|mail| mail.claimed).collect())
-}
-
-/// Like [`resume`], with the envelopes.
-pub fn resume_mail(view: &View, request: &Receive, now_ms: u64) -> Result<Vec<ClaimedMail>> {
     let is_own = |claim: &Deliveries| claim.request_id == request.request_id && claim.lease == request.lease;
     let mut messages = claimed_by(view, &request.mailbox, is_own)?;
     messages.sort_by_key(QueuedMessage::position);
@@ -160,29 +152,15 @@ pub fn resume_mail(view: &View, request: &Receive, now_ms: u64) -> Result<Vec<Cl
         let State::Claimed { until_ms } = message.entry.state else { continue };
         if until_ms > now_ms && bytes < limits::PAGE_BYTES {
             let delivery = deliver(view, message, &message.entry.deliveries, until_ms - now_ms)?;
-            bytes += delivered_bytes(message, &delivery);
+            bytes += message::response_bytes(&message.record, &delivery.stored.value);
             mail.push(delivery);
         }
     }
     Ok(mail)
 }
 
-fn deliver(view: &View, message: &QueuedMessage, claim: &Deliveries, claim_ms: u64) -> Result<ClaimedMail> {
-    let (stored, envelope) = message.decode(view)?;
-    let claimed = ClaimedMessage { stored, token: claim.token, delivery_count: claim.count, claim_ms };
-    Ok(ClaimedMail { claimed, envelope })
-}
-
-fn delivered_bytes(message: &QueuedMessage, mail: &ClaimedMail) -> usize {
-    response_bytes(message, &mail.claimed.stored.value.content, &mail.envelope)
-}
-
-/// The size of a message in a response. A copy of a publication is larger than its record.
-pub(super) fn response_bytes(message: &QueuedMessage, content: &[u8], envelope: &Envelope) -> usize {
-    let Envelope { headers, origin, destination, reply_to, correlation_id, ordering_key, subject, .. } = envelope;
-    let texts = [origin, destination, reply_to, correlation_id, ordering_key, subject];
-    let envelope_bytes: usize = headers.keys().chain(headers.values()).chain(texts).map(String::len).sum();
-    message.record.value.len().max(content.len() + envelope_bytes)
+fn deliver(view: &View, message: &QueuedMessage, claim: &Deliveries, claim_ms: u64) -> Result<ClaimedMessage> {
+    Ok(ClaimedMessage { stored: message.decode(view)?, token: claim.token, delivery_count: claim.count, claim_ms })
 }
 
 /// Requeues the messages whose claim has expired by `now_ms` (log time), and those whose lease has ended according to
@@ -227,15 +205,6 @@ pub fn requeue(
         LOST_CLAIM,
     )?;
     Ok(selection)
-}
-
-/// Claims the first messages that are ready and not reserved. `now_ms` is the current log time. Errors: `NotFound` for
-/// the lease.
-pub fn claim(view: &View, request: &Receive, now_ms: u64, token: u64, reserved: &HashSet<Key>) -> Result<Selection> {
-    let now = Now { log_time_ms: now_ms, wall_ms: 0 };
-    let claiming = Claiming { request, now, token, reserved, acknowledged: &HashSet::new(), delayed_first: true };
-    let Claimed { write, keys, mail, .. } = claiming.decide(view)?;
-    Ok(Selection { write, keys, claimed: mail.into_iter().map(|mail| mail.claimed).collect() })
 }
 
 impl Claiming<'_> {
@@ -301,7 +270,7 @@ impl Claiming<'_> {
             let reason = earlier.reason.clone();
             let claim = Deliveries { count, token: self.token, lease: *lease, request_id: *request_id, reason };
             let mail = deliver(view, &message, &claim, claim_ms)?;
-            bytes += delivered_bytes(&message, &mail);
+            bytes += message::response_bytes(&message.record, &mail.stored.value);
             deliveries.push((message.position(), mail));
             message.change_state(
                 &mut claimed.write,

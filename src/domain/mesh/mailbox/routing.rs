@@ -210,7 +210,7 @@ impl<'v> Batch<'v> {
 /// The size of a message when it is stored again. A copy of a publication is larger than its record.
 fn size(message: &QueuedMessage, record: &MessageRecord) -> usize {
     let content = if let Body::Inline(content) = &record.body { content.as_ref() } else { &[] };
-    super::receive::response_bytes(message, content, &record.envelope)
+    message.record.value.len().max(content.len() + record.envelope.bytes())
 }
 
 fn id_of(message: &QueuedMessage) -> String {

@@ -11,7 +11,7 @@ use meshstore_api::{
     model::{
         Key, Refusal, kind,
         mail::MailReceipt,
-        mailbox::{Claim, MailboxSettings, Nack, SentMessage},
+        mailbox::{Claim, MailboxSettings, Nack},
         mesh::Transaction,
     },
 };
@@ -147,20 +147,8 @@ pub fn changes(transaction: Transaction) -> Result<Write> {
     transaction::write(transaction)
 }
 
-/// Deletes claimed messages, sends others, and makes `changes`. `now_ms` is the current log time. Errors: `NotFound` if
-/// a claim is lost.
-pub fn ack(
-    view: &View,
-    claims: &Claims,
-    outbox: &Outbox,
-    changes: &Write,
-    now_ms: u64,
-) -> Result<(Write, Vec<SentMessage>)> {
-    let (write, receipts) = commit(view, Some(claims), outbox, changes, now_ms)?;
-    Ok((write, receipts.into_iter().map(Into::into).collect()))
-}
-
-/// Like [`ack`], for any mail, and with or without claims. Errors: `NotFound` if a claim is lost; those of sending.
+/// Deletes claimed messages, sends mail, and makes `changes`. `now_ms` is the current log time. Errors: `NotFound` if a
+/// claim is lost; those of sending.
 pub fn commit(
     view: &View,
     claims: Option<&Claims>,

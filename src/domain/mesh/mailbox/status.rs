@@ -13,8 +13,7 @@ use meshstore_api::{
             self, INDEX_MESSAGE_BLOCKED, INDEX_MESSAGE_CLAIMED, INDEX_MESSAGE_DEAD, INDEX_MESSAGE_DELAYED,
             INDEX_MESSAGE_PARKED, INDEX_MESSAGE_READY, INDEX_MESSAGE_TO,
         },
-        mail::{MailboxReport, TotalsReport},
-        mailbox::{MailboxSettings, MailboxStatus, MailboxTotals},
+        mailbox::{MailboxStatus, MailboxTotals},
         mesh::{Page, PageRequest},
     },
 };
@@ -25,7 +24,6 @@ use super::{
     backfill, discarded,
     entry::{self, Deliveries, IndexKey},
     receive::has_ended,
-    settings,
 };
 use crate::{
     check::check_length,
@@ -36,21 +34,13 @@ use crate::{
 /// Maximum number of mailboxes that [`totals`] counts.
 const MAX_COUNTED_MAILBOXES: usize = 10_000;
 
-/// The status of a mailbox, and the settings that apply to it. Errors: `InvalidArgument`.
-pub fn show(view: &View, mailbox: &str, now: Now) -> Result<(MailboxStatus, MailboxSettings)> {
-    let settings = settings::effective(view, mailbox)?;
-    Ok((status(view, mailbox, now)?, settings))
-}
-
-/// The status of a mailbox, with its counters of discarded messages.
-pub fn report(view: &View, mailbox: &str, now: Now) -> Result<MailboxReport> {
-    let mut report = MailboxReport::default();
-    report.status = status(view, mailbox, now)?;
-    report.blocked = view.queue_lengths(mailbox.as_bytes())?.of(INDEX_MESSAGE_BLOCKED);
+/// The status of a mailbox. The empty name has no messages.
+pub fn status(view: &View, mailbox: &str, now: Now) -> Result<MailboxStatus> {
+    let mut status = count_by_state(view, mailbox, now)?;
     if !mailbox.is_empty() {
-        report.discarded = discarded::read(view, mailbox)?;
+        status.discarded = discarded::read(view, mailbox)?;
     }
-    Ok(report)
+    Ok(status)
 }
 
 /// The backlog of a mailbox, computed from its queue lengths alone.
@@ -60,7 +50,8 @@ pub(crate) fn backlog(view: &View, mailbox: &str) -> Result<Backlog> {
     Ok(Backlog { messages: lengths.total() - dead_letters, parked: lengths.of(INDEX_MESSAGE_PARKED), dead_letters })
 }
 
-fn status(view: &View, mailbox: &str, now: Now) -> Result<MailboxStatus> {
+/// The status of a mailbox, without its counters of discarded messages.
+fn count_by_state(view: &View, mailbox: &str, now: Now) -> Result<MailboxStatus> {
     let mut status = MailboxStatus { mailbox: mailbox.into(), ..MailboxStatus::default() };
     let mut oldest = Oldest::default();
     if !backfill::is_done(view)? {
@@ -100,7 +91,8 @@ fn status(view: &View, mailbox: &str, now: Now) -> Result<MailboxStatus> {
             Ok(())
         })?;
     }
-    status.delayed += lengths.of(INDEX_MESSAGE_BLOCKED) + lengths.of(INDEX_MESSAGE_PARKED);
+    status.blocked = lengths.of(INDEX_MESSAGE_BLOCKED);
+    status.delayed += status.blocked + lengths.of(INDEX_MESSAGE_PARKED);
     Ok(MailboxStatus { oldest_age_ms: oldest.age_ms(view, now)?, ..status })
 }
 
@@ -164,21 +156,12 @@ impl List {
 
     /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not issue.
     pub fn read(&self, view: &View, now: Now) -> Result<Page<MailboxStatus>> {
-        self.read_with(view, |mailbox| status(view, mailbox, now))
-    }
-
-    /// Like [`read`](Self::read), with the counters of discarded messages.
-    #[doc(hidden)]
-    pub fn read_reports(&self, view: &View, now: Now) -> Result<Page<MailboxReport>> {
-        self.read_with(view, |mailbox| report(view, mailbox, now))
-    }
-
-    fn read_with<T>(&self, view: &View, describe: impl Fn(&str) -> Result<T>) -> Result<Page<T>> {
         let fetch = |start: &[u8], end: Option<&[u8]>, limit| {
             Ok(names(view, start, end, limit)?.into_iter().map(|name| (name, ())).collect())
         };
-        self.pager
-            .read(view, fetch, |name, ()| Ok((describe(&table::text(view, "mailbox", name.clone())?)?, name.len())))
+        self.pager.read(view, fetch, |name, ()| {
+            Ok((status(view, &table::text(view, "mailbox", name.clone())?, now)?, name.len()))
+        })
     }
 }
 
@@ -188,9 +171,13 @@ pub fn totals(view: &View, now: Now) -> Result<Option<MailboxTotals>> {
         return Ok(None);
     }
     let names = names(view, &[], None, MAX_COUNTED_MAILBOXES + 1)?;
-    let mut totals = MailboxTotals { partial: names.len() > MAX_COUNTED_MAILBOXES, ..MailboxTotals::default() };
+    let mut totals = MailboxTotals {
+        partial: names.len() > MAX_COUNTED_MAILBOXES,
+        discarded: discarded::totals(view)?,
+        ..MailboxTotals::default()
+    };
     for name in names.into_iter().take(MAX_COUNTED_MAILBOXES) {
-        let status = status(view, &table::text(view, "mailbox", name)?, now)?;
+        let status = count_by_state(view, &table::text(view, "mailbox", name)?, now)?;
         totals.mailboxes += 1;
         totals.ready += status.ready;
         totals.claimed += status.claimed;
@@ -200,13 +187,4 @@ pub fn totals(view: &View, now: Now) -> Result<Option<MailboxTotals>> {
         totals.oldest_age_ms = totals.oldest_age_ms.max(status.oldest_age_ms);
     }
     Ok(Some(totals))
-}
-
-/// Like [`totals`], with the counters of discarded messages.
-pub fn totals_report(view: &View, now: Now) -> Result<Option<TotalsReport>> {
-    let Some(totals) = totals(view, now)? else { return Ok(None) };
-    let mut report = TotalsReport::default();
-    report.totals = totals;
-    report.discarded = discarded::totals(view)?;
-    Ok(Some(report))
 }

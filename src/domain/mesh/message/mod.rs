@@ -15,7 +15,6 @@ use meshstore_api::{
     limits,
     model::{
         Key, Record, keyspace, kind,
-        mail::Envelope,
         mesh::{Message, MessageFilter, Page, PageRequest, Stored},
         transaction::{Compare, NumberField, Operation, Put, Relation},
     },
@@ -27,7 +26,7 @@ use self::{
     index::Selection,
     record::{Body, MessageRecord},
 };
-use super::table::Table;
+use super::{mailbox::envelope, table::Table};
 use crate::{
     Write,
     check::{check_name, stored},
@@ -41,11 +40,18 @@ pub(super) const TABLE: Table =
 pub fn store(message: Message) -> Result<Write> {
     let key = check(&message)?;
     check_inline(&message)?;
-    let Message { id: _, from, to, content, timestamp, large: _ } = message;
-    let entries = index::entries(&from, &to, timestamp);
-    let value =
-        MessageRecord { from, to, timestamp, body: Body::Inline(content), envelope: Envelope::default() }.encode();
-    Ok(Write::always(vec![Operation::Put { key, put: Put { entries, ..Put::value(value) } }]))
+    let body = Body::Inline(message.content.clone());
+    Ok(Write::always(vec![Operation::Put { key, put: put(message, body) }]))
+}
+
+/// The record of a message that is stored instead of sent. It loses its subject, which only a publication may set.
+pub(super) fn put(message: Message, body: Body) -> Put {
+    let Message { from, to, timestamp, mut envelope, .. } = message;
+    envelope.subject.clear();
+    envelope::complete(&mut envelope, &from);
+    let mut entries = index::entries(&from, &to, timestamp);
+    entries.extend(envelope::entries(&envelope, &to));
+    Put { entries, ..Put::value(MessageRecord { from, to, timestamp, body, envelope }.encode()) }
 }
 
 /// Checks that a message has its content inline, and that it fits into a record. Errors: `InvalidArgument`.
@@ -69,6 +75,7 @@ pub(super) fn check(message: &Message) -> Result<Key> {
     check_name("from", &message.from, limits::ID_BYTES)?;
     check_name("to", &message.to, limits::ID_BYTES)?;
     check_not_large(message)?;
+    envelope::check(&message.envelope)?;
     Ok(key)
 }
 
@@ -134,10 +141,15 @@ impl List {
         self.pager.read(view, fetch, |_, key: Key| {
             let record = indexed(view, &key)?;
             let stored = decode(view, &key, &record)?;
-            let bytes = key.as_bytes().len() + record.value.len().max(stored.value.content.len());
+            let bytes = key.as_bytes().len() + response_bytes(&record, &stored.value);
             Ok((stored, bytes))
         })
     }
+}
+
+/// The size of a message in a response. A copy of a publication is larger than its record.
+pub(super) fn response_bytes(record: &Record, message: &Message) -> usize {
+    record.value.len().max(message.content.len() + message.envelope.bytes())
 }
 
 /// The record of a message that an index entry points to.
@@ -148,19 +160,14 @@ pub(super) fn indexed(view: &View, key: &Key) -> Result<Record> {
 
 /// Decodes a message from its record.
 pub(super) fn decode(view: &View, key: &Key, record: &Record) -> Result<Stored<Message>> {
-    Ok(decode_with_envelope(view, key, record)?.0)
-}
-
-/// Decodes a message and its envelope from its record.
-pub(super) fn decode_with_envelope(view: &View, key: &Key, record: &Record) -> Result<(Stored<Message>, Envelope)> {
     let id = String::from_utf8(key.user_bytes().into()).map_err(|error| record::damaged(view, key, &error))?;
     let MessageRecord { from, to, timestamp, body, envelope } = MessageRecord::read(view, key, record)?;
-    let message = Message { id, from, to, timestamp, ..Message::default() };
+    let message = Message { id, from, to, timestamp, envelope, ..Message::default() };
     let message = match body {
         Body::Inline(content) => Message { content, ..message },
         Body::Upload(content) | Body::Published(content) => Message { large: Some(content.describe()), ..message },
     };
-    Ok((stored(record, message), envelope))
+    Ok(stored(record, message))
 }
 
 /// Calls `check` with the parties of each existing message that a write overwrites or deletes, and adds guards that these
@@ -195,7 +202,14 @@ mod tests {
     use crate::testing::Pairs;
 
     fn message(id: &str, from: &str, to: &str, timestamp: i64) -> Message {
-        Message { id: id.into(), from: from.into(), to: to.into(), content: "hello".into(), timestamp, large: None }
+        Message {
+            id: id.into(),
+            from: from.into(),
+            to: to.into(),
+            content: "hello".into(),
+            timestamp,
+            ..Message::default()
+        }
     }
 
     fn stored_as(message: Message) -> Put {

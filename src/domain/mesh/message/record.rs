@@ -1,6 +1,6 @@
 //! The value of a message's record.
 //!
-//! A message without an envelope is stored in a form that every release reads. The copies of a publication hold neither content nor
+//! A message without an envelope is stored in a shorter form. The copies of a publication hold neither content nor
 //! envelope, but the id of one record that has both.
 
 use std::{collections::BTreeMap, fmt::Display};
@@ -131,18 +131,18 @@ impl From<Envelope> for StoredEnvelope {
 
 impl From<StoredEnvelope> for Envelope {
     fn from(stored: StoredEnvelope) -> Self {
-        let mut envelope = Self::default();
-        envelope.headers = stored.headers;
-        envelope.origin = stored.origin;
-        envelope.destination = stored.destination;
-        envelope.hop_limit = stored.hop_limit;
-        envelope.hops = stored.hops;
-        envelope.expires_at_ms = stored.expires_at_ms;
-        envelope.reply_to = stored.reply_to;
-        envelope.correlation_id = stored.correlation_id;
-        envelope.ordering_key = stored.ordering_key;
-        envelope.subject = stored.subject;
-        envelope
+        Self {
+            headers: stored.headers,
+            origin: stored.origin,
+            destination: stored.destination,
+            hop_limit: stored.hop_limit,
+            hops: stored.hops,
+            expires_at_ms: stored.expires_at_ms,
+            reply_to: stored.reply_to,
+            correlation_id: stored.correlation_id,
+            ordering_key: stored.ordering_key,
+            subject: stored.subject,
+        }
     }
 }
 

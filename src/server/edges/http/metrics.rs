@@ -1,10 +1,7 @@
 //! `/metrics`: everything that a node counts and measures, in Prometheus' text format. `docs/guides/monitoring.md` explains the metrics;
 //! the dashboard in `docs/grafana.json` shows them.
 
-use meshstore_api::model::{
-    health::{Health, MeshHealth, NodeState},
-    mail::TotalsReport,
-};
+use meshstore_api::model::health::{Health, MeshHealth, NodeState};
 use meshstore_domain::{
     mesh::mailbox,
     presence::{health::Observer, meshes::Meshes},
@@ -210,8 +207,8 @@ fn write_watches(node: &Node, text: &mut Text) {
 
 /// Totals only: the names of mailboxes are user data, and their cardinality is unbounded.
 fn write_mailboxes(node: &Node, text: &mut Text) {
-    let report = blocking(|| mailbox::status::totals_report(&node.local_view()?, services::mailbox::now(node)));
-    let TotalsReport { totals, discarded, .. } = report.ok().flatten().unwrap_or_default();
+    let totals = blocking(|| mailbox::status::totals(&node.local_view()?, services::mailbox::now(node)));
+    let totals = totals.ok().flatten().unwrap_or_default();
     text.head("mailbox_messages", "gauge", "Messages in all mailboxes, by their state.");
     let by_state = [
         ("ready", totals.ready),
@@ -233,16 +230,16 @@ fn write_mailboxes(node: &Node, text: &mut Text) {
         totals.oldest_age_ms,
     );
     let rows = [
-        ("mailbox_dropped_total", "Messages deleted because their mailbox was full.", discarded.dropped),
+        ("mailbox_dropped_total", "Messages deleted because their mailbox was full.", totals.discarded.dropped),
         (
             "mailbox_expired_total",
             "Messages deleted because they expired or exceeded a maximum age.",
-            discarded.expired,
+            totals.discarded.expired,
         ),
         (
             "mailbox_missed_total",
             "Publications not stored for a subscriber because its mailbox was full.",
-            discarded.missed,
+            totals.discarded.missed,
         ),
     ];
     counters(text, rows);

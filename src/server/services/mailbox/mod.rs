@@ -11,8 +11,8 @@ use std::{sync::Arc, time::Duration};
 use meshstore_api::{
     Error, Result, limits,
     model::{
-        mail::{Mail, MailReceipt, MailTransaction, MailboxActivity},
-        mailbox::{Ack, Nack, OutgoingMessage, Receive, SentMessage},
+        mail::{Mail, MailReceipt, MailTransaction, SentMessage},
+        mailbox::{MailboxActivity, Nack, Receive},
         mesh::PageRequest,
         trace::{TRACESTATE, TraceParent},
         update_mask::UpdateMask,
@@ -70,8 +70,7 @@ impl Mailbox {
         Self { node, searches, meshes: MeshCache::default() }
     }
 
-    /// Commits the mail of `Send` or `Ack`. Their sessions store the result as `SentMessage`s, the format of earlier
-    /// releases.
+    /// Commits the mail of `Send` or `Ack`. Their sessions store the result as [`SentMessage`]s.
     async fn commit_plain(
         &self,
         call: Call,
@@ -90,14 +89,14 @@ impl Mailbox {
         let view = self.node.local_view()?;
         let mut mailboxes = Vec::new();
         for (name, observed) in self.node.watches().queues().activity(prefix.as_bytes(), limits::PAGE_MAX) {
-            let mut activity = MailboxActivity::default();
-            activity.mailbox = String::from_utf8_lossy(&name).into_owned();
-            activity.consumers =
-                observed.calls + mailbox::receive::survey(&view, &activity.mailbox)?.request_ids.len() as u64;
-            activity.deliveries_per_second = observed.deliveries.per_second();
-            activity.acknowledgements_per_second = observed.acknowledgements.per_second();
-            activity.redeliveries_per_second = observed.redeliveries.per_second();
-            mailboxes.push(activity);
+            let mailbox = String::from_utf8_lossy(&name).into_owned();
+            mailboxes.push(MailboxActivity {
+                consumers: observed.calls + mailbox::receive::survey(&view, &mailbox)?.request_ids.len() as u64,
+                mailbox,
+                deliveries_per_second: observed.deliveries.per_second(),
+                acknowledgements_per_second: observed.acknowledgements.per_second(),
+                redeliveries_per_second: observed.redeliveries.per_second(),
+            });
         }
         Ok(mailboxes)
     }
@@ -119,8 +118,7 @@ impl handlers::Mailbox for Mailbox {
     async fn send(self: Arc<Self>, request: Request<v1::SendRequest>) -> RpcResult<v1::SendResponse> {
         let trace = trace_of(&request);
         let (call, v1::SendRequest { attempt, messages }) = Call::open(request).await?;
-        let mail = messages.into_iter().map(|message| OutgoingMessage::try_from(message).map(Mail::from));
-        let content = mail.collect::<Result<Vec<_>>>()?.into();
+        let content = list::try_convert::<_, Mail>("messages", messages)?.into();
         let request = MailRequest { field: "messages", mailbox: None, mesh: String::new(), trace, content };
         let (WriteResult { revision, .. }, sent) = self.commit_plain(call, attempt, request).await?;
         Ok(Response::new(v1::SendResponse { revision, leader_id: self.node.id(), sent }))
@@ -138,7 +136,7 @@ impl handlers::Mailbox for Mailbox {
         let (call, mut request) = Call::open(request).await?;
         let attempt = request.attempt.take();
         let mailbox = Some(std::mem::take(&mut request.mailbox));
-        let content = Ack::try_from(request)?.into();
+        let content = MailTransaction::try_from(request)?;
         let request = MailRequest { field: "send", mailbox, mesh: String::new(), trace, content };
         let (WriteResult { revision, succeeded }, sent) = self.commit_plain(call, attempt, request).await?;
         Ok(Response::new(v1::AckResponse { revision, leader_id: self.node.id(), succeeded, sent }))
@@ -272,7 +270,7 @@ impl handlers::Mailbox for Mailbox {
         let (call, v1::ListDeadLettersRequest { read, mailbox, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = dead_letters::list(mailbox, &page)?;
-        call.list(&self.node, read, list.revision(), page.limit, |view| list.read_mail(view)).await
+        call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
     async fn redrive(self: Arc<Self>, request: Request<v1::RedriveRequest>) -> RpcResult<v1::RedriveResponse> {
@@ -295,7 +293,7 @@ impl handlers::Mailbox for Mailbox {
         let node = Arc::clone(&self.node);
         let show = move |view: &View| {
             let settings = settings::effective(view, &mailbox)?;
-            Ok((status::report(view, &mailbox, now(&node))?, settings))
+            Ok((status::status(view, &mailbox, now(&node))?, settings))
         };
         let (header, details) = call.scan(&self.node, &self.searches, read, show).await?;
         Ok(Response::new(ReadResponse::with_header(header, details)))
@@ -307,7 +305,7 @@ impl handlers::Mailbox for Mailbox {
         let list = status::list(&prefix, &page)?;
         let revision = list.revision();
         let node = Arc::clone(&self.node);
-        let read_page = move |view: &View| list.read_reports(view, now(&node));
+        let read_page = move |view: &View| list.read(view, now(&node));
         let (header, page) = call.scan_page(&self.node, &self.searches, read, revision, page.limit, read_page).await?;
         Ok(Response::new(ReadResponse::with_header(header, page)))
     }
@@ -318,7 +316,7 @@ impl handlers::Mailbox for Mailbox {
     ) -> RpcResult<v1::CountMailboxesResponse> {
         let (call, v1::CountMailboxesRequest { read }) = Call::open(request).await?;
         let node = Arc::clone(&self.node);
-        let count = move |view: &View| status::totals_report(view, now(&node));
+        let count = move |view: &View| status::totals(view, now(&node));
         let (header, totals) = call.scan(&self.node, &self.searches, read, count).await?;
         Ok(Response::new(v1::CountMailboxesResponse { header: Some(header), totals: totals.map(Into::into) }))
     }

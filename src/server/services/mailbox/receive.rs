@@ -14,7 +14,11 @@ use std::{
 
 use meshstore_api::{
     Result, limits,
-    model::{Key, mail::ClaimedMail, mailbox::Receive, transaction::Transaction},
+    model::{
+        Key,
+        mailbox::{ClaimedMessage, Receive},
+        transaction::Transaction,
+    },
     redact,
 };
 use meshstore_core::View;
@@ -50,7 +54,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(super) struct Received {
     pub(super) revision: u64,
-    pub(super) mail: Vec<ClaimedMail>,
+    pub(super) mail: Vec<ClaimedMessage>,
     /// The ids of the messages that could not be acknowledged.
     pub(super) lost: Vec<String>,
 }
@@ -174,7 +178,7 @@ enum Step<'a> {
     /// Unblocks the queue: blocks messages, deletes expired ones, or moves the mail of a renamed node.
     CleanUp { _reservation: Option<Reservation<'a>> },
     /// Delivers these messages. Messages that an earlier attempt has claimed need no reservation.
-    Deliver { mail: Vec<ClaimedMail>, _reservation: Option<Reservation<'a>> },
+    Deliver { mail: Vec<ClaimedMessage>, _reservation: Option<Reservation<'a>> },
     /// An earlier attempt of this call may have made claims that are not in the view yet. This attempt must return
     /// those messages, not later ones.
     AwaitEarlierAttempt,
@@ -224,7 +228,7 @@ impl<'a> Consumer<'a> {
         }
         let survey = if may_requeue { self.survey_if_due(view, &mut consumers)? } else { ClaimSurvey::default() };
         if *request_id != 0 && consumers.request_ids.contains(request_id) {
-            let mail = receive::resume_mail(view, request, now.log_time_ms)?;
+            let mail = receive::resume(view, request, now.log_time_ms)?;
             if !mail.is_empty() {
                 return Ok((Write::default(), Step::Deliver { mail, _reservation: None }));
             }
@@ -234,7 +238,7 @@ impl<'a> Consumer<'a> {
             }
         }
         if may_requeue {
-            let Selection { write, keys, .. } =
+            let Selection { write, keys } =
                 receive::requeue(view, mailbox, now.log_time_ms, survey, &consumers.reserved)?;
             if keys.iter().any(|key| acknowledged.keys.contains(key)) {
                 // The claim expired just after its acknowledgement was planned.
@@ -282,11 +286,11 @@ impl<'a> Consumer<'a> {
         view.revision() < self.node.revision()
     }
 
-    fn count_deliveries(&self, mail: &[ClaimedMail]) {
+    fn count_deliveries(&self, mail: &[ClaimedMessage]) {
         let mut consumers = self.queue.consumers();
         let activity = consumers.activity();
         activity.deliveries.add(mail.len());
-        activity.redeliveries.add(mail.iter().filter(|mail| mail.claimed.delivery_count > 1).count());
+        activity.redeliveries.add(mail.iter().filter(|mail| mail.delivery_count > 1).count());
     }
 
     /// Scans all claims of the mailbox, unless that was done recently and none of their leases has ended since.
@@ -409,8 +413,8 @@ mod tests {
     //! Calls that are preempted between opening their view and planning on it.
 
     use meshstore_api::{
-        model::mailbox::OutgoingMessage,
-        proto::v1::{SendRequest, mailbox_client::MailboxClient},
+        model::mail::Mail,
+        proto::v1::{CommitMailRequest, mailbox_client::MailboxClient},
     };
 
     use super::*;
@@ -420,8 +424,9 @@ mod tests {
 
     async fn start_with_two_messages() -> SingleNode {
         let single = SingleNode::start().await;
-        let messages = ["a", "b"].map(|content| OutgoingMessage::new("ada", MAILBOX, content).into()).into();
-        MailboxClient::new(single.connect().await).send(SendRequest { attempt: None, messages }).await.unwrap();
+        let mail = ["a", "b"].map(|content| Mail::new("ada", MAILBOX, content).into()).into();
+        let request = CommitMailRequest { mail, ..CommitMailRequest::default() };
+        MailboxClient::new(single.connect().await).commit(request).await.unwrap();
         single
     }
 
@@ -434,7 +439,7 @@ mod tests {
         let deadline = Instant::now() + Duration::from_secs(120);
         let caller =
             Caller { principal: "ada".into(), attempt: None, deadline, fence: None, audit_entry: None, permit: None };
-        receive(node, caller, request, None).await.unwrap().mail[0].claimed.token
+        receive(node, caller, request, None).await.unwrap().mail[0].token
     }
 
     #[tokio::test]

@@ -103,7 +103,7 @@ impl RequestCall<'_> {
             let view = self.node.local_view()?;
             if queue.has_calls()
                 || engine::has_handler(&view, mailbox)?
-                || status::report(&view, mailbox, now(self.node))?.status.claimed > 0
+                || status::status(&view, mailbox, now(self.node))?.claimed > 0
             {
                 return Ok(true);
             }

@@ -5,12 +5,12 @@ use std::time::Duration;
 use meshstore::{
     Client, Error,
     client::{
-        Delivery, Isolation, Mailbox, Message, MessageFilter,
-        mailbox::{Mail, MailTransaction, MailboxSettings, Nack, OutgoingMessage},
+        Delivery, Event, Isolation, Mailbox, Message, MessageFilter, Target, Watched,
+        mailbox::{Mail, MailTransaction, MailboxSettings, Nack},
     },
     proto::v1::{self, mailbox_client::MailboxClient},
 };
-use meshstore_api::proto::v1::CommitMailRequest;
+use meshstore_api::proto::{error_from_status, v1::CommitMailRequest};
 
 use super::mailbox::{LONG, SHORTEST_CLAIM, contents, counts, new_mailbox, send, take_all};
 use crate::contract::cases::{assert_missing, cases, invalid_field, leader, unique};
@@ -59,18 +59,99 @@ async fn an_envelope_survives_forwarding_until_the_hop_limit(client: &Client) {
     assert_eq!((third.envelope().hops, third.message().content.as_ref()), (2, &b"changed"[..]));
     third.relay(b.name()).await.unwrap();
     assert_eq!((counts(&a).await, counts(&b).await), ([0; 4], [0, 0, 0, 1]));
-    let dead = b.all_dead_mail().await.unwrap().remove(0);
-    assert_eq!((dead.dead_letter.reason.as_str(), dead.envelope.hops), ("it exceeded its limit of 2 hops", 3));
+    let dead = b.all_dead_letters().await.unwrap().remove(0);
+    assert_eq!((dead.reason.as_str(), dead.stored.value.envelope.hops), ("it exceeded its limit of 2 hops", 3));
 }
 
-async fn released_calls_see_mail_as_ordinary_messages(client: &Client) {
+async fn gets_lists_and_watches_show_the_envelope(client: &Client) {
     let mailbox = new_mailbox(client);
+    let to = Some(mailbox.name().to_owned());
+    let mut watch = client.watch(Target::Mailbox { to: to.clone(), from: None }).start().await.unwrap();
     let id = mailbox.send_mail(keyed(&mailbox, "k", "text").with_header("h", "v")).await.unwrap().id;
     let stored = client.messages().get(&id).await.unwrap();
-    assert_eq!(stored.value.content, "text");
-    let request = v1::ReceiveRequest { mailbox: mailbox.name().into(), ..Default::default() };
-    let received = MailboxClient::new(leader(client).await).receive(request).await.unwrap().into_inner();
-    assert_eq!(Message::from(received.deliveries[0].message.clone().unwrap()), stored.value);
+    assert_eq!((&*stored.value.envelope.ordering_key, &*stored.value.envelope.headers["h"]), ("k", "v"));
+
+    assert_eq!(client.messages().get_large(&id).await.unwrap().value.envelope, stored.value.envelope);
+    let listed = client.messages().list_all(MessageFilter { to, ..MessageFilter::default() }).await.unwrap();
+    assert_eq!(listed, std::slice::from_ref(&stored));
+    let changes = loop {
+        if let Event::Changes { changes, .. } = watch.next().await.unwrap() {
+            break changes;
+        }
+    };
+    let [Watched::Message(changed)] = changes.as_slice() else { panic!("{changes:?}") };
+    assert_eq!(changed.now.as_ref(), Some(&stored));
+    assert_eq!(mailbox.next().await.unwrap().message(), &stored.value);
+}
+
+async fn a_message_that_is_stored_again_keeps_its_envelope(client: &Client) {
+    let mailbox = new_mailbox(client);
+    let messages = client.messages();
+    commit(client, vec![keyed(&mailbox, "k", "head")]).await;
+    let id = mailbox.send_mail(keyed(&mailbox, "k", "draft").with_header("h", "v")).await.unwrap().id;
+    let read = messages.get(&id).await.unwrap().value;
+    messages.store_large(Message { content: vec![0; 2 << 20].into(), ..read.clone() }).await.unwrap();
+    assert_eq!(messages.get(&id).await.unwrap().value.envelope, read.envelope);
+    messages.store(Message { content: "final".into(), ..read.clone() }).await.unwrap();
+
+    let mut expired = Mail::new("sender", mailbox.name(), "expired").with_id(unique("expired")).message;
+    expired.envelope.expires_at_ms = 1;
+    messages.store(expired).await.unwrap();
+    let head = take_all(&mailbox).await;
+    assert_eq!(contents(&head), ["head"]);
+    head[0].ack().await.unwrap();
+    let next = take_all(&mailbox).await;
+    assert_eq!(contents(&next), ["final"]);
+    assert_eq!(next[0].envelope(), &read.envelope);
+
+    let invalid = Mail::from(read).with_header("", "v").message;
+    assert_eq!(invalid_field(messages.store(invalid).await), "envelope.headers");
+}
+
+/// The permission to publish is checked for `Mail.envelope`, so a subject anywhere else must have no effect.
+async fn only_a_publication_sets_the_subject(client: &Client) {
+    let mailbox = new_mailbox(client);
+    let copy = || {
+        let message = Mail::publication("sender", "orders", "").with_header("h", "v").message;
+        Message { id: unique("copy"), to: mailbox.name().into(), ..message }
+    };
+    client.messages().store(copy()).await.unwrap();
+    commit(client, vec![copy().into()]).await;
+    let mut grpc = MailboxClient::new(leader(client).await);
+    let messages = vec![v1::OutgoingMessage { message: Some(copy().into()), dedup_key: String::new() }];
+    grpc.send(v1::SendRequest { attempt: None, messages }).await.unwrap();
+    let mail = vec![v1::Mail { message: Some(copy().into()), ..Default::default() }];
+    grpc.commit(CommitMailRequest { mail, ..Default::default() }).await.unwrap();
+
+    let arrived = take_all(&mailbox).await;
+    let envelopes = arrived.iter().map(|delivery| (&*delivery.envelope().subject, &*delivery.envelope().headers["h"]));
+    assert_eq!(envelopes.collect::<Vec<_>>(), [("", "v"); 4]);
+}
+
+async fn the_calls_send_and_ack_are_mail_transactions(client: &Client) {
+    let [a, b] = [(); 2].map(|()| new_mailbox(client));
+    let outgoing = |to: &str| v1::OutgoingMessage {
+        message: Some(Mail::new("sender", to, "text").message.into()),
+        dedup_key: "key".into(),
+    };
+    let mut grpc = MailboxClient::new(leader(client).await);
+    let send = v1::SendRequest { attempt: None, messages: vec![outgoing(a.name()); 2] };
+    let sent = grpc.send(send).await.unwrap().into_inner().sent;
+    let delivery = a.next().await.unwrap();
+    let id = &delivery.message().id;
+    assert_eq!(sent, [false, true].map(|duplicate| v1::SentMessage { id: id.clone(), duplicate }));
+
+    let ack = |to: &str| v1::AckRequest {
+        mailbox: a.name().into(),
+        claims: vec![delivery.claim().into()],
+        send: vec![outgoing(to)],
+        ..Default::default()
+    };
+    let refused = grpc.ack(ack("")).await.map_err(|status| error_from_status(&status));
+    assert_eq!(invalid_field(refused), "send[0].to");
+    let acknowledged = grpc.ack(ack(b.name())).await.unwrap().into_inner();
+    assert_eq!(counts(&a).await, [0; 4]);
+    assert_eq!(b.next().await.unwrap().message().id, acknowledged.sent[0].id);
 }
 
 async fn the_trace_context_of_a_sender_travels_with_its_message(client: &Client) {
@@ -89,7 +170,7 @@ async fn the_trace_context_of_a_sender_travels_with_its_message(client: &Client)
 async fn a_large_message_is_forwarded_without_its_content(client: &Client) {
     let [a, b] = [(); 2].map(|()| new_mailbox(client));
     let content: Vec<u8> = (0..5 << 20).map(|at: u32| at.to_le_bytes()[1]).collect();
-    let large = OutgoingMessage::new("sender", a.name(), content.clone()).with_id(unique("large")).message;
+    let large = Mail::new("sender", a.name(), content.clone()).with_id(unique("large")).message;
     client.messages().store_large(large).await.unwrap();
     a.next().await.unwrap().relay(b.name()).await.unwrap();
     let relayed = b.next().await.unwrap();
@@ -101,14 +182,14 @@ async fn a_large_message_is_forwarded_without_its_content(client: &Client) {
 async fn send_does_not_destroy_a_message_between_others(client: &Client) {
     let [east, west] = [(); 2].map(|()| new_mailbox(client));
     let id = unique("same");
-    let message = |from: &str, to: &Mailbox| OutgoingMessage::new(from, to.name(), from.to_owned()).with_id(&id);
+    let message = |from: &str, to: &Mailbox| Mail::new(from, to.name(), from.to_owned()).with_id(&id);
     let mailboxes = client.mailboxes();
-    mailboxes.send(vec![message("east", &east)]).await.unwrap();
-    let refused = mailboxes.send(vec![OutgoingMessage::new("west", west.name(), ""), message("west", &west)]).await;
+    mailboxes.commit_mail(vec![message("east", &east)]).await.unwrap();
+    let refused = mailboxes.commit_mail(vec![Mail::new("west", west.name(), ""), message("west", &west)]).await;
     assert_eq!(refused, Err(Error::already_exists("message", id.clone())));
     assert_eq!((counts(&east).await, counts(&west).await), ([1, 0, 0, 0], [0; 4]));
     // A sender may overwrite its own messages, and `StoreMessage` may overwrite any message.
-    mailboxes.send(vec![message("east", &west)]).await.unwrap();
+    mailboxes.commit_mail(vec![message("east", &west)]).await.unwrap();
     client.messages().store(message("west", &east).message).await.unwrap();
     assert_eq!(contents(&take_all(&east).await), ["west"]);
 }
@@ -123,8 +204,8 @@ async fn messages_with_one_key_are_handled_in_order(client: &Client) {
     // The predecessor of this message is claimed, so the message is stored as ready, and the consumer has to block it.
     commit(client, vec![keyed(&mailbox, "b", "b2")]).await;
     assert!(take_all(&mailbox).await.is_empty());
-    let report = mailbox.report().await.unwrap();
-    assert_eq!((report.blocked, report.status.delayed, report.status.depth()), (3, 3, 6));
+    let status = mailbox.status().await.unwrap();
+    assert_eq!((status.blocked, status.delayed, status.depth()), (3, 3, 6));
 
     heads[0].nack(Duration::ZERO).await.unwrap();
     let again = take_all(&mailbox).await;
@@ -225,20 +306,20 @@ async fn expired_and_dropped_mail_is_counted(client: &Client) {
     let [unread, read, full] = [(); 3].map(|()| new_mailbox(client));
     let expiring = |to: &Mailbox| keyed(to, "k", "stale").with_ttl(SHORTEST_CLAIM);
     commit(client, vec![expiring(&unread), expiring(&unread), keyed(&unread, "k", "fresh")]).await;
-    eventually(async || unread.report().await.unwrap().discarded.expired == 2).await;
+    eventually(async || unread.status().await.unwrap().discarded.expired == 2).await;
     assert_eq!(contents(&take_all(&unread).await), ["fresh"]);
 
     let mut expired = keyed(&read, "k", "stale");
-    expired.envelope.expires_at_ms = 1;
+    expired.message.envelope.expires_at_ms = 1;
     commit(client, vec![expired, keyed(&read, "k", "fresh")]).await;
     assert_eq!(contents(&take_all(&read).await), ["fresh"]);
-    assert_eq!(read.report().await.unwrap().discarded.expired, 1);
+    assert_eq!(read.status().await.unwrap().discarded.expired, 1);
 
     send(client, &full, &["1", "2", "3", "4", "5"]).await;
     full.configure(MailboxSettings { max_messages: Some(2), ..MailboxSettings::default() }).await.unwrap();
-    eventually(async || full.report().await.unwrap().discarded.dropped == 3).await;
+    eventually(async || full.status().await.unwrap().discarded.dropped == 3).await;
     assert_eq!(contents(&take_all(&full).await), ["4", "5"]);
-    let totals = client.mailboxes().totals_report().await.unwrap().unwrap().discarded;
+    let totals = client.mailboxes().totals().await.unwrap().unwrap().discarded;
     assert!(totals.dropped >= 3 && totals.expired >= 3, "{totals:?}");
 }
 
@@ -266,10 +347,10 @@ async fn lists_are_the_same_before_and_after_mail_gets_its_indexes(client: &Clie
     let message = |timestamp: i64| Message {
         id: format!("{sender}-{timestamp}"),
         timestamp,
-        ..OutgoingMessage::new(&sender, mailbox.name(), "").message
+        ..Mail::new(&sender, mailbox.name(), "").message
     };
     client.messages().store(message(2)).await.unwrap();
-    let sent = client.mailboxes().send(vec![message(3).into(), message(1).into()]).await.unwrap();
+    let sent = client.mailboxes().commit_mail(vec![message(3).into(), message(1).into()]).await.unwrap();
     let held = mailbox.receive(2, Duration::ZERO).await.unwrap();
     let check_lists = async || {
         let (from, to) = (Some(sender.clone()), Some(mailbox.name().to_owned()));
@@ -316,7 +397,10 @@ async fn bad_mail_is_refused_and_changes_nothing(client: &Client) {
 cases! {
     real_time:
     an_envelope_survives_forwarding_until_the_hop_limit,
-    released_calls_see_mail_as_ordinary_messages,
+    gets_lists_and_watches_show_the_envelope,
+    a_message_that_is_stored_again_keeps_its_envelope,
+    only_a_publication_sets_the_subject,
+    the_calls_send_and_ack_are_mail_transactions,
     the_trace_context_of_a_sender_travels_with_its_message,
     a_large_message_is_forwarded_without_its_content,
     send_does_not_destroy_a_message_between_others,

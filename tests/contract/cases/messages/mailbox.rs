@@ -7,7 +7,7 @@ use meshstore::{
     client::{
         Change, Condition, Delivery, Event, Isolation, Mailbox, Message, RecordId, Retention, Target, Transaction,
         Watched,
-        mailbox::{Ack, Claim, MailboxSettings, Nack, OutgoingMessage, WhenFull},
+        mailbox::{Claim, Mail, MailboxSettings, Nack, WhenFull},
     },
     proto::v1::{self, mailbox_client::MailboxClient},
 };
@@ -25,8 +25,8 @@ pub(super) fn new_mailbox(client: &Client) -> Mailbox {
 }
 
 pub(super) async fn send(client: &Client, to: &Mailbox, contents: &[&'static str]) {
-    let messages = contents.iter().map(|content| OutgoingMessage::new("sender", to.name(), *content));
-    client.mailboxes().send(messages.collect()).await.unwrap();
+    let messages = contents.iter().map(|content| Mail::new("sender", to.name(), *content));
+    client.mailboxes().commit_mail(messages.collect::<Vec<_>>()).await.unwrap();
 }
 
 pub(super) async fn take_all(mailbox: &Mailbox) -> Vec<Delivery> {
@@ -214,7 +214,7 @@ async fn a_hop_is_one_transaction(client: &Client) {
     let key = unique("hops");
     send(client, &mailbox, &["packet"]).await;
     let delivery = mailbox.next().await.unwrap();
-    let onward = || vec![mailbox.message_to(next.name(), "packet").with_id(&delivery.message().id)];
+    let onward = || vec![mailbox.mail_to(next.name(), "packet").with_id(&delivery.message().id)];
     let count =
         |condition| Transaction::default().require(RecordId::State(key.clone()), condition).put_state(&key, "1");
     assert!(matches!(delivery.commit(onward(), count(Condition::Exists)).await, Err(Error::ConditionFailed(_))));
@@ -230,17 +230,17 @@ async fn a_hop_is_one_transaction(client: &Client) {
 
 async fn a_deduplication_key_outlives_its_message(client: &Client) {
     let mailbox = new_mailbox(client);
-    let keyed = |from: &str| OutgoingMessage::new(from, mailbox.name(), "order").with_dedup_key("17");
+    let keyed = |from: &str| Mail::new(from, mailbox.name(), "order").with_dedup_key("17");
     let mailboxes = client.mailboxes();
-    let sent = mailboxes.send(vec![keyed("a"), keyed("a"), keyed("b")]).await.unwrap().messages;
+    let sent = mailboxes.commit_mail(vec![keyed("a"), keyed("a"), keyed("b")]).await.unwrap().receipts;
     assert_eq!(sent.iter().map(|sent| sent.duplicate).collect::<Vec<_>>(), [false, true, false]);
     assert_eq!(sent[0].id, sent[1].id);
     mailbox.ack(take_all(&mailbox).await.iter().map(Delivery::claim)).await.unwrap();
-    assert_eq!(mailboxes.send(vec![keyed("a")]).await.unwrap().messages, [sent[1].clone()]);
+    assert_eq!(mailboxes.commit_mail(vec![keyed("a")]).await.unwrap().receipts, [sent[1].clone()]);
     assert_eq!(counts(&mailbox).await, [0; 4]);
     mailbox.configure(MailboxSettings { dedup_window_ms: Some(1_000), ..MailboxSettings::default() }).await.unwrap();
-    mailboxes.send(vec![keyed("c")]).await.unwrap();
-    while mailboxes.send(vec![keyed("c")]).await.unwrap().messages[0].duplicate {
+    mailboxes.commit_mail(vec![keyed("c")]).await.unwrap();
+    while mailboxes.commit_mail(vec![keyed("c")]).await.unwrap().receipts[0].duplicate {
         tokio::time::sleep(SHORTEST_CLAIM).await;
     }
     assert_eq!(counts(&mailbox).await, [2, 0, 0, 0]);
@@ -274,7 +274,7 @@ async fn a_retry_gets_the_result_of_its_lost_attempt(client: &Client) {
     let session = session(&wire).await;
     let mut calls = MailboxClient::new(wire);
     let attempt = |sequence, attempt| Some(v1::Attempt { session, sequence, answered_below: 0, attempt });
-    let keyed = |key: &str| OutgoingMessage::new("a", mailbox.name(), "m").with_dedup_key(key).into();
+    let keyed = |key: &str| Mail::new("a", mailbox.name(), "m").with_dedup_key(key).into();
     let send = |number| v1::SendRequest { attempt: attempt(1, number), messages: vec![keyed(""), keyed("1")] };
     let sent = calls.send(send(1)).await.unwrap().into_inner();
     assert_eq!(calls.send(send(2)).await.unwrap().into_inner(), sent);
@@ -315,9 +315,8 @@ async fn attempts_of_one_receive_that_overlap_get_the_same_message(client: &Clie
 async fn a_full_mailbox_drops_the_first_messages_of_a_batch(client: &Client) {
     let mailbox = new_mailbox(client);
     mailbox.configure(MailboxSettings { max_messages: Some(2), ..MailboxSettings::default() }).await.unwrap();
-    let numbered =
-        |number| OutgoingMessage::new("a", mailbox.name(), number).with_id(format!("{}-{number}", mailbox.name()));
-    client.mailboxes().send(["8", "9", "10", "11"].map(numbered).into()).await.unwrap();
+    let numbered = |number| Mail::new("a", mailbox.name(), number).with_id(format!("{}-{number}", mailbox.name()));
+    client.mailboxes().commit_mail(["8", "9", "10", "11"].map(numbered).to_vec()).await.unwrap();
     while counts(&mailbox).await[0] > 2 {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -344,7 +343,7 @@ async fn mailboxes_are_listed_and_watched(client: &Client) {
     let mut received = client.watch(to_b).current().start().await.unwrap();
     let mut sent = client.watch(from_b).start().await.unwrap();
     a.send(a.name(), "of neither").await.unwrap();
-    let onward = b.next().await.unwrap().forward(a.name(), "answer").await.unwrap().messages.remove(0).id;
+    let onward = b.next().await.unwrap().forward(a.name(), "answer").await.unwrap().receipts.remove(0).id;
     let next_change = async |watch: &mut meshstore::client::Watch| loop {
         if let Event::Content { records: changes, .. } | Event::Changes { changes, .. } = watch.next().await.unwrap()
             && let [Watched::Message(changed)] = changes.as_slice()
@@ -368,17 +367,17 @@ async fn mailboxes_are_listed_and_watched(client: &Client) {
 async fn requests_are_checked(client: &Client) {
     let mailbox = new_mailbox(client);
     let claim = || Claim { id: "m".into(), token: 1 };
-    let valid = || mailbox.message_to(mailbox.name(), "");
+    let valid = || mailbox.mail_to(mailbox.name(), "");
     let mailboxes = client.mailboxes();
-    assert_eq!(mailboxes.send(vec![]).await.unwrap().messages, []);
-    assert_eq!(invalid_field(mailboxes.send(vec![valid(); 1_001]).await), "messages");
-    assert_eq!(invalid_field(mailboxes.send(vec![valid(), mailbox.message_to("", "")]).await), "messages[1].to");
+    assert_eq!(mailboxes.commit_mail(vec![]).await.unwrap().receipts, []);
+    assert_eq!(invalid_field(mailboxes.commit_mail(vec![valid(); 1_001]).await), "mail");
+    assert_eq!(invalid_field(mailboxes.commit_mail(vec![valid(), mailbox.mail_to("", "")]).await), "mail[1].to");
     let long_key = valid().with_dedup_key("k".repeat(256));
-    assert_eq!(invalid_field(mailboxes.send(vec![long_key]).await), "messages[0].dedup_key");
+    assert_eq!(invalid_field(mailboxes.commit_mail(vec![long_key]).await), "mail[0].dedup_key");
     assert_eq!(invalid_field(client.mailbox("").next().await), "mailbox");
     assert_eq!(invalid_field(mailbox.receive(1_001, LONG).await), "max_messages");
     assert_eq!(invalid_field(mailbox.clone().with_claim_time(Duration::ZERO).next().await), "claim_ms");
-    mailbox.commit(Ack::default()).await.unwrap();
+    mailbox.ack([]).await.unwrap();
     assert_eq!(invalid_field(mailbox.ack([claim(), claim()]).await), "claims[1].id");
     assert_eq!(
         invalid_field(mailbox.nack([claim()], Nack { delay_ms: u64::MAX, ..Nack::default() }).await),

@@ -6,7 +6,14 @@ use meshstore_api::limits;
 use crate::contract::cases::{assert_missing, cases, invalid_field, unique};
 
 pub fn message(id: &str, from: &str, to: &str, timestamp: i64) -> Message {
-    Message { id: id.into(), from: from.into(), to: to.into(), content: "hello".into(), timestamp, large: None }
+    Message {
+        id: id.into(),
+        from: from.into(),
+        to: to.into(),
+        content: "hello".into(),
+        timestamp,
+        ..Message::default()
+    }
 }
 
 async fn a_stored_record_is_read_back(client: &Client) {

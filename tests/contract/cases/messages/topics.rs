@@ -61,7 +61,7 @@ async fn a_full_subscriber_does_not_block_the_others(client: &Client) {
     open.commit().await.unwrap();
     for (mailbox, retained, missed) in [(refusing, 1, 3), (behind, 2, 2), (healthy, 4, 0)] {
         assert_eq!(contents(&take_all(&mailbox).await), ["1", "2", "3", "4"][..retained]);
-        assert_eq!(mailbox.report().await.unwrap().discarded.missed, missed);
+        assert_eq!(mailbox.status().await.unwrap().discarded.missed, missed);
     }
 }
 

@@ -58,7 +58,14 @@ fn into_result<T>(result: std::result::Result<Response<T>, Status>) -> Result<T>
 }
 
 fn message(id: &str, to: &str) -> Message {
-    Message { id: id.into(), from: "a".into(), to: to.into(), content: "hello".into(), timestamp: 1, large: None }
+    Message {
+        id: id.into(),
+        from: "a".into(),
+        to: to.into(),
+        content: "hello".into(),
+        timestamp: 1,
+        ..Message::default()
+    }
 }
 
 /// A transaction reads its own writes with every kind of read, others do not see them before the commit, and all appear at one

@@ -20,7 +20,7 @@ async fn a_transaction_changes_all_kinds_at_one_revision(client: &Client) {
         to: "b".into(),
         content: "hello".into(),
         timestamp: 1,
-        large: None,
+        ..Message::default()
     };
     let store = Transaction::default()
         .require(state(&name), Condition::Missing)

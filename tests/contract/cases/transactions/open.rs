@@ -11,7 +11,14 @@ use serde_json::json;
 use crate::contract::cases::{cases, unique};
 
 fn message(id: &str, from: &str, timestamp: i64) -> Message {
-    Message { id: id.into(), from: from.into(), to: "b".into(), content: "hello".into(), timestamp, large: None }
+    Message {
+        id: id.into(),
+        from: from.into(),
+        to: "b".into(),
+        content: "hello".into(),
+        timestamp,
+        ..Message::default()
+    }
 }
 
 fn is_conflict<T>(result: Result<T, Error>) -> bool {

@@ -11,8 +11,7 @@ use meshstore_api::{
     limits,
     model::{
         Key, ScopeId, keyspace,
-        mail::Mail,
-        mailbox::SentMessage,
+        mail::{Mail, MailReceipt},
         transaction::{Compare, Operation, Put},
     },
     redact,
@@ -54,19 +53,23 @@ impl Deduplication {
         write: &mut Write,
         mail: &Mail,
         to: &str,
-    ) -> Result<Option<SentMessage>> {
+    ) -> Result<Option<MailReceipt>> {
         if mail.dedup_key.is_empty() {
             return Ok(None);
         }
         let key = key(mail, to);
         if let Some(first_id) = self.first_ids.get(&key) {
-            return Ok(Some(SentMessage { id: first_id.clone(), duplicate: true }));
+            return Ok(Some(MailReceipt { id: first_id.clone(), duplicate: true, ..MailReceipt::default() }));
         }
         let first_use = first_use(view, &key)?;
         write.guards.push(Compare::Exists { key: key.clone(), exists: first_use.is_some() });
         if let Some(FirstUse { message_id, call_id }) = first_use {
             self.first_ids.insert(key, message_id.clone());
-            return Ok(Some(SentMessage { id: message_id, duplicate: call_id != self.call_id }));
+            return Ok(Some(MailReceipt {
+                id: message_id,
+                duplicate: call_id != self.call_id,
+                ..MailReceipt::default()
+            }));
         }
         let message_id = mail.message.id.clone();
         self.first_ids.insert(key.clone(), message_id.clone());
@@ -79,7 +82,7 @@ impl Deduplication {
 
 /// The record key of a deduplication key. For a publication, the receiver is empty and is followed by the subject.
 fn key(mail: &Mail, to: &str) -> Key {
-    let names = match mail.envelope.subject.as_str() {
+    let names = match mail.message.envelope.subject.as_str() {
         "" => index::names_key(&[to, &mail.message.from]),
         subject => index::names_key(&["", subject, &mail.message.from]),
     };

@@ -13,7 +13,6 @@ use meshstore_api::{
     model::{
         Key, kind,
         mail::{Envelope, Mail, MailReceipt, SERVICE_HEADER, request_of},
-        mailbox::{OutgoingMessage, SentMessage},
         mesh::Message,
         service,
         session::Attempt,
@@ -108,7 +107,6 @@ pub fn call_id(attempt: Option<Attempt>, random: u128) -> u128 {
 
 impl Outbox {
     /// Prepares the mail in a field of a request. Errors: `InvalidArgument`.
-    #[doc(hidden)]
     pub fn new(field: &'static str, mail: Vec<Mail>, context: SendContext) -> Result<Self> {
         check_count(field, mail.len(), limits::MAILBOX_BATCH)?;
         check_length("mesh", context.mesh.len(), limits::ID_BYTES)?;
@@ -120,36 +118,22 @@ impl Outbox {
         Ok(Self { field, context, mail })
     }
 
-    /// Prepares the messages of a call that only sends. Errors: `InvalidArgument`.
-    pub fn of_send(messages: Vec<OutgoingMessage>, call_id: u128, wall_ms: u64) -> Result<Self> {
-        Self::of_plain("messages", messages, SendContext { call_id, wall_ms, ..SendContext::default() })
-    }
-
-    /// Prepares the messages that are sent together with an acknowledgement. Errors: `InvalidArgument`.
-    pub fn of_ack(messages: Vec<OutgoingMessage>, call_id: u128, wall_ms: u64) -> Result<Self> {
-        Self::of_plain("send", messages, SendContext { call_id, wall_ms, ..SendContext::default() })
-    }
-
     /// Prepares the message of a request. Errors: `InvalidArgument`.
     pub(super) fn of_request(mail: Mail, context: SendContext) -> Result<Self> {
         check_length("mesh", context.mesh.len(), limits::ID_BYTES)?;
         Ok(Self { field: "request", mail: vec![PreparedMail::new(mail, context.call_id, context.wall_ms)?], context })
     }
 
-    fn of_plain(field: &'static str, messages: Vec<OutgoingMessage>, context: SendContext) -> Result<Self> {
-        Self::new(field, messages.into_iter().map(Mail::from).collect(), context)
-    }
-
     /// This outbox with a receiver for each message to a service. `resolve` returns the name of a node. Errors: those of `resolve`.
-    #[doc(hidden)]
     pub fn with_receivers(&self, resolve: impl Fn(ServiceLookup<'_>) -> Result<String>) -> Result<Cow<'_, Self>> {
         if self.mail.iter().all(|prepared| prepared.mail.service.is_empty()) {
             return Ok(Cow::Borrowed(self));
         }
         let mut outbox = self.clone();
         for PreparedMail { mail, .. } in outbox.mail.iter_mut().filter(|prepared| !prepared.mail.service.is_empty()) {
-            let Mail { message, envelope, service, .. } = mail;
-            let key = if envelope.ordering_key.is_empty() { &message.id } else { &envelope.ordering_key };
+            let Mail { message, service, .. } = mail;
+            let ordering_key = &message.envelope.ordering_key;
+            let key = if ordering_key.is_empty() { &message.id } else { ordering_key };
             let hash = xxh3_64(key.as_bytes());
             message.to = resolve(ServiceLookup { mesh: &self.context.mesh, sender: &message.from, service, hash })?;
         }
@@ -162,25 +146,17 @@ impl Outbox {
     }
 
     /// Whether there is a publication. If there is none and no message deduplicates, all attempts of the call have the same result.
-    #[doc(hidden)]
     pub fn publishes(&self) -> bool {
         self.mail.iter().any(PreparedMail::is_publication)
     }
 
-    /// The write that stores the plain messages that are not duplicates, and the outcome for each message.
-    pub fn write(&self, view: &View) -> Result<(Write, Vec<SentMessage>)> {
-        let (write, receipts) = self.decide(view, &[], 0)?;
-        Ok((write, receipts.into_iter().map(Into::into).collect()))
-    }
-
     /// Reconstructs the receipts of an attempt whose outcome is unknown, as far as the current state allows.
-    #[doc(hidden)]
     pub fn receipts(&self, view: &View) -> Result<Vec<MailReceipt>> {
         let mut deduplication = Deduplication::new(self.context.call_id);
         let receipt = |PreparedMail { mail, .. }: &PreparedMail| {
             let to = address::resolve(view, &self.context.mesh, &mail.message.from, &mail.message.to)?;
             let earlier = deduplication.check(view, &mut Write::default(), mail, &to)?;
-            Ok(earlier.unwrap_or_else(|| SentMessage { id: mail.message.id.clone(), duplicate: false }).into())
+            Ok(earlier.unwrap_or_else(|| MailReceipt { id: mail.message.id.clone(), ..MailReceipt::default() }))
         };
         self.mail.iter().map(receipt).collect()
     }
@@ -228,7 +204,7 @@ impl PreparedMail {
     fn new(mut mail: Mail, generated_id: u128, wall_ms: u64) -> Result<Self> {
         if !mail.service.is_empty() {
             service::check_name(&mail.service)?;
-            mail.envelope.headers.insert(SERVICE_HEADER.into(), mail.service.clone());
+            mail.message.envelope.headers.insert(SERVICE_HEADER.into(), mail.service.clone());
         }
         check(&mail)?;
         let has_chosen_id = !mail.message.id.is_empty();
@@ -240,20 +216,21 @@ impl PreparedMail {
             mail.message.timestamp = wall_ms.cast_signed();
         }
         if mail.ttl_ms > 0 {
-            mail.envelope.expires_at_ms = wall_ms.saturating_add(mail.ttl_ms);
+            mail.message.envelope.expires_at_ms = wall_ms.saturating_add(mail.ttl_ms);
         }
-        envelope::complete(&mut mail.envelope, &mail.message.from);
+        envelope::complete(&mut mail.message.envelope, &mail.message.from);
         Ok(Self { mail, generated_id, has_chosen_id })
     }
 
     fn is_publication(&self) -> bool {
-        !self.mail.envelope.subject.is_empty()
+        !self.mail.message.envelope.subject.is_empty()
     }
 }
 
 /// Errors: `InvalidArgument`.
 fn check(mail: &Mail) -> Result<()> {
-    let Mail { message, dedup_key, envelope, delay_ms, ttl_ms, forwards, replaces_content, .. } = mail;
+    let Mail { message, dedup_key, delay_ms, ttl_ms, forwards, replaces_content, .. } = mail;
+    let envelope = &message.envelope;
     let forbid =
         |is_set: bool, field: &str, rule: &str| if is_set { Err(Error::invalid(field, "", rule)) } else { Ok(()) };
     check_length("dedup_key", dedup_key.len(), limits::ID_BYTES)?;
@@ -308,11 +285,16 @@ impl WriteBuilder<'_> {
         if let Some(earlier) =
             self.deduplication.check(self.view, &mut self.write, mail, service.as_ref().unwrap_or(&to))?
         {
-            return Ok(earlier.into());
+            return Ok(earlier);
         }
         let body = Body::Inline(content.clone());
-        let mut record =
-            MessageRecord { from: from.clone(), to, timestamp: *timestamp, body, envelope: mail.envelope.clone() };
+        let mut record = MessageRecord {
+            from: from.clone(),
+            to,
+            timestamp: *timestamp,
+            body,
+            envelope: mail.message.envelope.clone(),
+        };
         if !mail.forwards.is_empty() {
             self.inherit_from_forwarded(mail, &mut record)?;
         }
@@ -322,7 +304,7 @@ impl WriteBuilder<'_> {
         if prepared.is_publication() {
             return self.publish(prepared, record);
         }
-        let receipt = SentMessage { id: id.clone(), duplicate: false }.into();
+        let receipt = MailReceipt { id: id.clone(), ..MailReceipt::default() };
         if let Some(request_id) = request_of(&record.to) {
             if mail.delay_ms > 0 {
                 return Err(Error::invalid("delay_ms", "", "must not be set for the reply to a request"));
@@ -346,7 +328,7 @@ impl WriteBuilder<'_> {
         let received = self.acknowledged.iter().find(|message| message.key == key);
         let received = received.ok_or_else(|| invalid("must be the id of one of the request's claims"))?;
         let original = MessageRecord::read(self.view, &received.key, &received.record)?;
-        record.envelope = envelope::forward(original.envelope, &original.from, &mail.envelope)?;
+        record.envelope = envelope::forward(original.envelope, &original.from, &mail.message.envelope)?;
         if mail.replaces_content {
             // The content is no longer what was published.
             record.envelope.subject.clear();
@@ -390,7 +372,7 @@ impl WriteBuilder<'_> {
             )));
         }
         let content = ExternalContent::new(*generated_id, describe_single_chunk(&mail.message.content));
-        let mut receipt = MailReceipt::from(SentMessage { id: mail.message.id.clone(), duplicate: false });
+        let mut receipt = MailReceipt { id: mail.message.id.clone(), ..MailReceipt::default() };
         for (mailbox, max_pending) in subscribers {
             if !self.arrivals.has_capacity(&mailbox, max_pending)? {
                 self.discards.count(Cause::Missed, &mailbox);
@@ -423,8 +405,9 @@ mod tests {
 
     #[test]
     fn a_deduplication_key_has_exactly_these_bytes() {
-        let message = OutgoingMessage::new("f", "t", "").with_id("i").with_dedup_key("k");
-        let (write, _) = Outbox::of_send(vec![message], 7, 1).unwrap().write(&Pairs::default().view(1)).unwrap();
+        let message = Mail::new("f", "t", "").with_id("i").with_dedup_key("k");
+        let outbox = Outbox::new("mail", vec![message], SendContext { call_id: 7, ..SendContext::default() }).unwrap();
+        let (write, _) = outbox.decide(&Pairs::default().view(1), &[], 0).unwrap();
         let Some(Operation::Put { key, put }) = write.transaction.then.first() else { panic!("{write:?}") };
         assert_eq!(key.as_bytes().as_ref(), b"\x1D\0\0\0\0t\0\x01f\0\x01k");
         assert_eq!((codec::kind(&put.value), put.ttl_ms), (Some(83), Some(120_000)));

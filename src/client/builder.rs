@@ -56,7 +56,6 @@ pub struct Builder {
     exactly_once: bool,
     connections: usize,
     streaming: bool,
-    strict_namespaces: bool,
     seed: Option<u64>,
     credentials: Sources,
     connect: Connect,
@@ -73,7 +72,6 @@ impl Default for Builder {
             exactly_once: true,
             connections: 1,
             streaming: true,
-            strict_namespaces: false,
             seed: None,
             credentials: Sources::default(),
             connect: Arc::new(|endpoint: transport::Endpoint| endpoint.connect_lazy()),
@@ -126,13 +124,6 @@ impl Builder {
     /// `true`. Use `false` if a proxy in between only understands ordinary gRPC calls.
     pub fn streaming(mut self, streaming: bool) -> Self {
         self.streaming = streaming;
-        self
-    }
-
-    /// Whether reading, deleting from or indexing a namespace that does not exist fails with `NotFound` of the kind `namespace`.
-    /// A call that finds nothing then makes a second request, with a deadline of its own. Default: `false`, it reads as empty.
-    pub fn strict_namespaces(mut self, strict: bool) -> Self {
-        self.strict_namespaces = strict;
         self
     }
 
@@ -233,7 +224,6 @@ impl Builder {
             failed_writes: Default::default(),
             cleanups: Default::default(),
             exactly_once: self.exactly_once,
-            strict_namespaces: self.strict_namespaces,
             deadline: self.deadline,
             mode: self.mode,
             last_seen: AtomicU64::new(0),

@@ -2,7 +2,7 @@
 //!
 //! `meshstore://HOST[:PORT][,HOST[:PORT]...][/][?PARAMETER=VALUE[&...]]`; without a port, [`PORT`] is used. Parameters: `read`
 //! (`linearizable`, `stale`, `at_least`), `max_age` (with `read=stale`), `revision` (with `read=at_least`), `deadline`,
-//! `session_ttl`, `connections`, and `exactly_once`, `streaming`, `strict_namespaces` (`true`, `false`). Times are written like
+//! `session_ttl`, `connections`, and `exactly_once`, `streaming` (`true`, `false`). Times are written like
 //! `500ms`, `5s`, `2m`, `1h`. Parameters that are unknown, given twice or contradict each other are refused.
 
 use std::{collections::BTreeMap, time::Duration};
@@ -61,9 +61,6 @@ impl Builder {
         }
         if let Some(streaming) = parameters.take("streaming", "must be true or false")? {
             builder = builder.streaming(streaming);
-        }
-        if let Some(strict) = parameters.take("strict_namespaces", "must be true or false")? {
-            builder = builder.strict_namespaces(strict);
         }
         match parameters.0.pop_first() {
             None => Ok(builder),
@@ -155,7 +152,7 @@ fn invalid_parameter(name: &str, value: &str, rule: &str) -> Error {
 
 fn unknown_parameter(name: &str) -> Error {
     let rule = "is unknown; the parameters are read, max_age, revision, deadline, session_ttl, exactly_once, \
-                 connections, streaming, strict_namespaces";
+                 connections, streaming";
     invalid_parameter(name, "", rule)
 }
 
@@ -193,7 +190,6 @@ mod tests {
             ("meshstore://a/?deadline", "NAME=VALUE"),
             ("meshstore://a/?deadline=1s&deadline=2s", "only once"),
             ("meshstore://a/?exactly_once=yes", "true or false"),
-            ("meshstore://a/?strict_namespaces=1", "true or false"),
             ("meshstore://a/?connections=-1", "must be a number"),
         ] {
             assert!(error_text(text).contains(part), "{text}: {}", error_text(text));

@@ -23,8 +23,6 @@
 pub mod connection_string;
 pub mod repositories;
 pub mod storage;
-#[doc(hidden)] // Shared with the embedded stores.
-pub mod strict_namespaces;
 pub mod testing;
 pub mod transaction;
 

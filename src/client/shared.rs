@@ -41,7 +41,6 @@ pub(crate) struct Shared {
     pub(crate) failed_writes: crate::transaction::FailedWrites,
     pub(crate) cleanups: Cleanups,
     pub(crate) exactly_once: bool,
-    pub(crate) strict_namespaces: bool,
     pub(crate) deadline: Duration,
     pub(crate) mode: ReadMode,
     /// The highest revision in any response.

@@ -24,7 +24,5 @@ mod memory;
 mod node;
 mod registry;
 pub mod storage;
-#[cfg(test)]
-mod tests;
 
 pub use self::{loopback::Loopback, memory::Memory, node::Embedded};

@@ -10,7 +10,6 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
 use meshstore_api::{
     Error, Result,
     error::Cause,
@@ -18,7 +17,7 @@ use meshstore_api::{
     model::Principal,
     proto::{storage_service::StorageRequest, v1},
 };
-use meshstore_client::{storage::transport::Transport, strict_namespaces::NamespaceCheck, transaction::FailedWrites};
+use meshstore_client::{storage::transport::Transport, transaction::FailedWrites};
 use meshstore_node::Node;
 use meshstore_server::{
     execution::{
@@ -71,7 +70,6 @@ pub struct Store<B> {
     /// The author of the writes.
     pub(super) principal: Principal,
     pub(super) failed_writes: Arc<FailedWrites>,
-    pub(super) strict_namespaces: bool,
 }
 
 impl<B: Backend> Store<B> {
@@ -81,7 +79,6 @@ impl<B: Backend> Store<B> {
             backend,
             principal: Principal::Anonymous,
             failed_writes: Arc::default(),
-            strict_namespaces: false,
         }
     }
 
@@ -91,28 +88,12 @@ impl<B: Backend> Store<B> {
         Self { principal, ..self }
     }
 
-    /// Returns a handle on the same store for which a missing namespace is `NotFound` instead of empty, like a client with
-    /// [`strict_namespaces`](meshstore_client::Builder::strict_namespaces).
-    #[must_use]
-    pub fn with_strict_namespaces(self, strict: bool) -> Self {
-        Self { strict_namespaces: strict, ..self }
-    }
-
     pub(super) fn core(&self) -> &B::Core {
         self.backend.core()
     }
 
     fn handler(&self, transaction: Option<&str>) -> Handler<'_, B::Core> {
         Handler::in_process(self.core(), &self.transactions, &SEARCHES, &self.principal, transaction, deadline())
-    }
-
-    /// Looks a namespace up. Boxed, so that callers' futures do not grow.
-    fn require_namespace(
-        &self,
-        transaction: Option<&str>,
-        check: &NamespaceCheck,
-    ) -> BoxFuture<'_, Result<v1::ShowNamespaceResponse>> {
-        Box::pin(check.lookup().dispatch(self.handler(transaction)))
     }
 
     /// Commits in a task of its own, which finishes even if the caller goes away: there is no session in which the
@@ -145,16 +126,8 @@ impl<B: Backend> Transport for Store<B> {
     }
 
     async fn call<R: StorageRequest>(&self, transaction: Option<&str>, request: R) -> Result<R::Response> {
-        let check = if self.strict_namespaces { NamespaceCheck::of(&request) } else { None };
-        if let Some(check) = check.as_ref().filter(|check| check.is_needed_before()) {
-            self.require_namespace(transaction, check).await?;
-        }
         let write = self.failed_writes.begin(transaction.filter(|_| R::IS_WRITE), R::NAME);
-        let outcome = write.finish(request.dispatch(self.handler(transaction)).await);
-        if let Some(check) = check.as_ref().filter(|check| check.is_needed_after(&outcome)) {
-            self.require_namespace(transaction, check).await?;
-        }
-        outcome
+        write.finish(request.dispatch(self.handler(transaction)).await)
     }
 
     async fn open_transaction(&self, request: v1::BeginTransactionRequest) -> Result<v1::BeginTransactionResponse> {

@@ -91,7 +91,7 @@ pub mod connection_string {
     //!
     //! `meshstore://HOST[:PORT][,HOST[:PORT]...][/][?PARAMETER=VALUE[&...]]`; without a port, [`PORT`] is used. Parameters: `read`
     //! (`linearizable`, `stale`, `at_least`), `max_age` (with `read=stale`), `revision` (with `read=at_least`), `deadline`,
-    //! `session_ttl`, `connections`, and `exactly_once`, `streaming`, `strict_namespaces` (`true`, `false`). Times are written like
+    //! `session_ttl`, `connections`, and `exactly_once`, `streaming` (`true`, `false`). Times are written like
     //! `500ms`, `5s`, `2m`, `1h`. Parameters that are unknown, given twice or contradict each other are refused.
 
     pub use meshstore_client::connection_string::{PORT, SCHEME, parse_duration};

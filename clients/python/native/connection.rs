@@ -108,26 +108,6 @@ impl Connection {
         })
     }
 
-    /// Like `call`, for a write. The outcome is `None` if a node does not implement it.
-    #[pyo3(signature = (method, request, traceparent = None, tracestate = None))]
-    fn write_if_implemented(
-        &self,
-        method: &str,
-        request: &Bound<'_, PyAny>,
-        traceparent: Option<&str>,
-        tracestate: Option<&str>,
-    ) -> PyResult<Pending> {
-        let (path, method) = message::method(method)?;
-        let request = message::encode(method.input(), request)?;
-        self.pending(|client| {
-            let call = async move {
-                let response = client.write_encoded_if_implemented(path, request).await?;
-                Ok(response.map(|response| Decoded::new(method.output(), response)).transpose()?)
-            };
-            telemetry::within_headers(traceparent, tracestate, call)
-        })
-    }
-
     /// Claims messages as specified by a `ReceiveRequest`.
     #[pyo3(signature = (request, traceparent = None, tracestate = None))]
     fn receive(

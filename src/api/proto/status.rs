@@ -366,7 +366,7 @@ fn from_lost_connection(error: &(dyn std::error::Error + 'static)) -> Option<Err
         return None;
     }
     let text = format!("{error:?}");
-    // Older nodes reject plain text this way, and all nodes do at the peer address.
+    // A node rejects plain text this way at its peer address.
     if text.contains("INADEQUATE_SECURITY") {
         return Some(speaks_tls());
     }

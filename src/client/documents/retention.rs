@@ -29,7 +29,7 @@ pub struct ArchiveLocation {
 }
 
 impl Documents {
-    /// Limits how long the documents of the collection are kept. Needs feature level 13 of the cluster.
+    /// Limits how long the documents of the collection are kept.
     ///
     /// ```no_run
     /// use meshstore::client::{Client, DocumentRetention};

@@ -85,7 +85,7 @@ impl Kv {
     /// [`indexes`](Self::indexes).
     ///
     /// Errors: `InvalidArgument` if a field is invalid, or there are more than 4; `AlreadyExists`;
-    /// `Refused` if it already has 16 indexes, or a node of the cluster is too old to support them.
+    /// `Refused` if it already has 16 indexes.
     pub async fn create_index(&self, name: &str, index_fields: Vec<SortField>) -> Result<Written> {
         let namespace = self.name().to_owned();
         let name = name.to_owned();

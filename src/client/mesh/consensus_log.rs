@@ -2,10 +2,7 @@
 
 use meshstore_api::{
     Result,
-    model::{
-        consensus_log::{EntryId, LogEntry, StoredEntry},
-        mesh::{Change, RecordId, Transaction},
-    },
+    model::consensus_log::{EntryId, LogEntry, StoredEntry},
     proto::v1,
 };
 pub use meshstore_api::{
@@ -115,15 +112,7 @@ impl GroupLog {
     ///
     /// Errors: `Refused` if there are more than 4,096.
     pub async fn delete(&self, indexes: impl Into<IndexRange>) -> Result<Written> {
-        let mut indexes = indexes.into();
-        if indexes.last() == Some(0) {
-            // A node of an earlier release would delete the whole log for a last index of 0.
-            let entries = self.clone().with_read(ReadMode::Linearizable).list_all(indexes).await?;
-            if !entries.is_empty() {
-                return self.delete_each(&entries).await;
-            }
-            indexes = IndexRange::new(1, Some(0));
-        }
+        let indexes = indexes.into();
         let request = v1::DeleteEntriesRequest {
             attempt: None,
             group: self.group.clone(),
@@ -131,13 +120,6 @@ impl GroupLog {
             last_index: Some(indexes.end()).filter(|end| *end != u64::MAX),
         };
         self.client.write(request).await
-    }
-
-    async fn delete_each(&self, entries: &[Entry]) -> Result<Written> {
-        let id = |entry: &Entry| EntryId { group: self.group.clone(), index: entry.index, term: entry.term };
-        let changes = entries.iter().map(|entry| Change::Delete(RecordId::LogEntry(id(entry)))).collect();
-        let committed = self.client.commit(Transaction { changes, ..Transaction::default() }).await?;
-        Ok(Written { revision: committed.revision, leader_id: committed.leader_id })
     }
 }
 

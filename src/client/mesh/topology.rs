@@ -10,6 +10,7 @@ pub use meshstore_api::model::topology::{
 
 use meshstore_api::{
     Result,
+    model::health::MeshHealth,
     model::millis,
     proto::{
         convert::expected,
@@ -281,16 +282,6 @@ impl Topology {
         let note = self.note();
         let request =
             v1::ApplyRequest { attempt: None, note, spec, dry_run, confirm_within_ms, keep_nodes, keep_routes };
-        if self.keep != KeepExisting::default() {
-            // An older node ignores the fields `keep_nodes` and `keep_routes`, and would delete those nodes and routes. So the
-            // plan is checked first.
-            let plan = v1::ApplyRequest { dry_run: true, confirm_within_ms: 0, ..request.clone() };
-            let planned = Changed::try_from(self.client.execute(plan).await?)?;
-            self.keep.check(&planned.edits)?;
-            if dry_run {
-                return Ok(planned);
-            }
-        }
         self.client.execute(request).await?.try_into()
     }
 
@@ -545,12 +536,13 @@ impl Topology {
         Paths::start(&self.client, &node.mesh_id, &node.name).await
     }
 
-    /// The observed health of the mesh with this name; `None` if the cluster runs a release that does not report it.
-    #[doc(hidden)] // For the CLI.
-    pub async fn health(&self, mesh: &str) -> Result<Option<meshstore_api::model::health::MeshHealth>> {
+    /// The observed health of the mesh with this name.
+    ///
+    /// Errors: `NotFound`.
+    pub async fn health(&self, mesh: &str) -> Result<MeshHealth> {
         let read = Some(self.client.read_options());
         let request = v1::ShowMeshHealthRequest { read, mesh_id: String::new(), mesh_name: mesh.into() };
-        self.client.call_if_implemented(request).await?.map(TryInto::try_into).transpose()
+        self.client.call(Preference::Leader, request).await?.try_into()
     }
 
     /// Which nodes have applied the last change of their mesh.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use meshstore_api::{Error, Result, model::kind};
+use meshstore_api::{Error, Result, model::kind, proto::convert::expected};
 
 use super::{
     Bump, Command, Contract, ContractAction, ContractFilter, ContractHit, ContractRepository, ContractVersion,
@@ -15,8 +15,7 @@ impl Registry {
     /// The default values for contracts that do not set them.
     pub async fn defaults(&self) -> Result<Defaults> {
         let Items { items, .. } = self.calls.ask(Question::Settings).await?;
-        // Older nodes do not return any; for them the built-in defaults apply.
-        items.get(1).map_or_else(|| Ok(Defaults::default()), |item| parse_item(item))
+        parse_item(expected("defaults", items.get(1))?)
     }
 
     /// Changes the default values. They apply to new contracts, and to existing ones that have the previous defaults.

@@ -12,7 +12,6 @@ use meshstore_api::{
 use super::transport::Transport;
 use crate::{
     Client,
-    strict_namespaces::NamespaceCheck,
     transport::{endpoints::Preference, rpc::Read},
 };
 
@@ -48,15 +47,7 @@ impl Transport for Remote {
         // `inside` returns a client whose calls carry the transaction's id.
         let transaction_client = transaction.map(|id| self.client.inside(id)).transpose()?;
         let client = transaction_client.as_ref().unwrap_or(&self.client);
-        let check = if client.shared.strict_namespaces { NamespaceCheck::of(&request) } else { None };
-        if let Some(check) = check.as_ref().filter(|check| check.is_needed_before()) {
-            client.require_namespace(check).await?;
-        }
-        let outcome = request.dispatch(Stub(client)).await;
-        if let Some(check) = check.as_ref().filter(|check| check.is_needed_after(&outcome)) {
-            client.require_namespace(check).await?;
-        }
-        outcome
+        request.dispatch(Stub(client)).await
     }
 
     async fn open_transaction(&self, request: v1::BeginTransactionRequest) -> Result<v1::BeginTransactionResponse> {

@@ -3,9 +3,9 @@
 //! It lists a page of keys, and then reads their values at the revision of the list. How many values fit into one response is
 //! found by trying: a part that is too large is halved, and after each success the next part is twice as large.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
-use meshstore_api::{Error, Result, error::Cause, limits};
+use meshstore_api::{Error, Result, limits};
 
 use super::{Entry, Expiring, GetManyOptions, ListOptions, Page, SetEntry, Storage, TimeToLiveOptions};
 
@@ -22,8 +22,6 @@ pub(super) struct Walk<'a> {
     keys: VecDeque<String>,
     is_last_page: bool,
     part_len: usize,
-    /// False once the nodes have turned out to be too old to support TTLs.
-    may_expire: bool,
 }
 
 impl<'a> Walk<'a> {
@@ -44,7 +42,6 @@ impl<'a> Walk<'a> {
             keys: VecDeque::new(),
             is_last_page: false,
             part_len: FIRST_PART_LEN,
-            may_expire: true,
         };
         walk.list_next_page().await?;
         Ok(walk)
@@ -105,14 +102,9 @@ impl<'a> Walk<'a> {
     /// Like [`next`](Self::next), but returns the writes that recreate these values elsewhere.
     pub(super) async fn next_writes(&mut self) -> Result<Option<Vec<Expiring<SetEntry>>>> {
         let Some(entries) = self.next().await? else { return Ok(None) };
-        let mut remaining = BTreeMap::new();
-        if self.may_expire {
-            let options = TimeToLiveOptions { revision: Some(self.revision), ..self.list.namespace.as_str().into() };
-            match self.storage.time_to_live(entries.iter().map(|entry| entry.key.clone()).collect(), options).await {
-                Err(error) if error.cause() == Cause::UnknownCall => self.may_expire = false,
-                result => remaining = result?,
-            }
-        }
+        let options = TimeToLiveOptions { revision: Some(self.revision), ..self.list.namespace.as_str().into() };
+        let keys = entries.iter().map(|entry| entry.key.clone()).collect();
+        let mut remaining = self.storage.time_to_live(keys, options).await?;
         let write = |Entry { key, value, metadata }| {
             // Revision 0 means that the attributes were never set.
             let attributes = metadata.attributes.filter(|_| metadata.attributes_revision > 0);

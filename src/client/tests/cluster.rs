@@ -24,7 +24,6 @@ macro_rules! cluster {
                     node_id: self.id,
                     leader_id: world.leader,
                     without_quorum: world.without_quorum && world.leader == self.id,
-                    known_feature_level: world.level,
                     members,
                     ..Default::default()
                 }))

@@ -11,7 +11,7 @@ use std::{
 use hyper_util::rt::TokioIo;
 use meshstore_api::{
     Error,
-    model::{features, watch::WatchMessage},
+    model::watch::WatchMessage,
     proto::v1::{
         broker_server::BrokerServer,
         calls_server::CallsServer,
@@ -75,12 +75,10 @@ pub(super) struct World {
     pub(super) status: Arc<Notify>,
     /// Whether the leader has lost its quorum.
     pub(super) without_quorum: bool,
-    /// The feature level that the nodes know.
-    pub(super) level: u32,
     /// How many multiplexed streams were opened.
     pub(super) streams: usize,
-    /// Nodes that do not know the service for multiplexed streams.
-    pub(super) old: Vec<u64>,
+    /// Nodes behind a proxy that hides the service for multiplexed streams.
+    pub(super) unary_only: Vec<u64>,
     /// Tells a node's multiplexed streams that the node stops.
     pub(super) drains: HashMap<u64, watch::Sender<bool>>,
     /// The timeout header of the last call.
@@ -101,11 +99,7 @@ pub(super) struct Node {
 impl Network {
     pub(super) fn with(nodes: u64, leader: u64) -> Self {
         let network = Self::default();
-        {
-            let mut world = network.0.lock().unwrap();
-            world.leader = leader;
-            world.level = features::LEVEL;
-        }
+        network.0.lock().unwrap().leader = leader;
         (1..=nodes).for_each(|id| network.start(id));
         network
     }
@@ -127,7 +121,7 @@ impl Network {
         let counted = move |request: Request<()>| {
             let mut world = network.0.lock().unwrap();
             world.streams += 1;
-            match world.old.contains(&id) {
+            match world.unary_only.contains(&id) {
                 true => Err(Status::unimplemented("")),
                 false => Ok(request),
             }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use meshstore_api::{Result, model::features, proto::v1};
+use meshstore_api::{Result, proto::v1};
 use serde_json::{Value, json};
 use tonic::{Request, Response, Status};
 
@@ -88,11 +88,10 @@ async fn a_long_write_is_not_retried_while_its_node_is_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn a_long_write_fails_over_from_a_node_that_may_not_finish_it() {
-    let cases: [(&str, Change); 4] = [
+    let cases: [(&str, Change); 3] = [
         ("it is frozen", |world| world.frozen.push(1)),
         ("it has lost its quorum", |world| world.without_quorum = true),
         ("it leads no longer", |world| world.leader = 2),
-        ("it does not report its quorum", |world| world.level = features::REQUESTS - 1),
     ];
     for (case, apply_fault) in cases {
         let network = Network::with(3, 1);

@@ -53,9 +53,9 @@ async fn a_slow_call_blocks_no_other_and_can_be_cancelled() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_older_node_gets_unary_calls_and_is_probed_again_later() {
+async fn an_address_without_streams_gets_unary_calls_and_is_probed_again_later() {
     let network = Network::with(1, 1);
-    network.0.lock().unwrap().old.push(1);
+    network.0.lock().unwrap().unary_only.push(1);
     let client = network.client(&[1]).connect().await.unwrap();
     for _ in 0..10 {
         put(&client).await.unwrap();
@@ -63,11 +63,11 @@ async fn an_older_node_gets_unary_calls_and_is_probed_again_later() {
     assert_eq!(streams(&network), 1);
     let puts = network.received().iter().filter(|call| call.method == "put").count();
     assert_eq!(puts, 10, "nothing is done twice");
-    network.0.lock().unwrap().old.clear();
+    network.0.lock().unwrap().unary_only.clear();
     tokio::time::sleep(Duration::from_secs(61)).await;
     put(&client).await.unwrap();
     put(&client).await.unwrap();
-    assert_eq!(streams(&network), 2, "it was upgraded");
+    assert_eq!(streams(&network), 2);
 }
 
 #[tokio::test(start_paused = true)]

@@ -12,11 +12,11 @@ use prost::Message;
 use super::{
     call::Call,
     endpoints::Preference,
-    requests::{if_implemented, min_revision},
+    requests::min_revision,
     rpc::{InjectedField, Kind, Method},
     unary::{EncodedRequest, decode, encode_field},
 };
-use crate::{Client, WatchBuilder, Written, strict_namespaces::NamespaceCheck};
+use crate::{Client, WatchBuilder, Written};
 
 static METHODS: &[Method] = include!(concat!(env!("GENERATED"), "/paths.rs"));
 
@@ -45,34 +45,6 @@ impl Client {
     /// Errors: `InvalidArgument` if there is no such call, if it is a stream, or if this client has a [lease](Self::with_lease);
     /// those of the call.
     pub async fn call_encoded(&self, path: &str, message: Bytes) -> Result<Bytes> {
-        let check = if self.shared.strict_namespaces { NamespaceCheck::of_encoded(path, &message) } else { None };
-        if let Some(check) = check.as_ref().filter(|check| check.is_needed_before()) {
-            self.require_namespace(check).await?;
-        }
-        let outcome = self.send_by_path(path, message).await;
-        if let Some(check) = check.as_ref().filter(|check| check.is_needed_after(&outcome)) {
-            self.require_namespace(check).await?;
-        }
-        outcome
-    }
-
-    /// Like [`call_encoded`](Self::call_encoded), for a write with a fallback. Returns `None` if a node does not implement it; it
-    /// was then not executed.
-    #[doc(hidden)] // For the bindings.
-    pub async fn write_encoded_if_implemented(&self, path: &str, message: Bytes) -> Result<Option<Bytes>> {
-        let method = method(path)?;
-        let call = Call::new(self, method.name, Preference::Leader).optional();
-        if_implemented(self.write_by_path(call, EncodedRequest { method, message }).await)
-    }
-
-    async fn write_by_path(&self, call: Call<'_>, request: EncodedRequest) -> Result<Bytes> {
-        let response = request.write_with(call).await?;
-        let v1::WriteResponse { revision, leader_id } = decode(response.clone())?;
-        self.observe_write(Written { revision, leader_id });
-        Ok(response)
-    }
-
-    async fn send_by_path(&self, path: &str, message: Bytes) -> Result<Bytes> {
         let method = method(path)?;
         if self.lease != 0 {
             return Err(Error::invalid(
@@ -84,7 +56,10 @@ impl Client {
         let call = |preference| Call::new(self, method.name, preference);
         match method.injected_field {
             InjectedField::Attempt(_) => {
-                self.write_by_path(call(Preference::Leader), EncodedRequest { method, message }).await
+                let response = EncodedRequest { method, message }.write(self).await?;
+                let v1::WriteResponse { revision, leader_id } = decode(response.clone())?;
+                self.observe_write(Written { revision, leader_id });
+                Ok(response)
             }
             InjectedField::ReadOptions(number) => {
                 let options = self.read_options();

@@ -53,8 +53,6 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The writes that select documents by a filter, and may therefore take as long as a query.
 const WRITES_BY_FILTER: [&str; 3] =
     ["/meshstore.v1.Broker/Update", "/meshstore.v1.Broker/FindAndUpdate", "/meshstore.v1.Broker/DeleteDocuments"];
-/// The prefix of the paths of the service `Mailbox`.
-const MAILBOX_SERVICE: &str = "/meshstore.v1.Mailbox/";
 /// The id field of a document, as it appears in the JSON of a filter.
 const ID_FIELD: &[u8] = b"\"_id\"";
 
@@ -89,14 +87,10 @@ pub(crate) struct Call<'a> {
     min_revision: u64,
     /// Whether the request is large, or is one of [`WRITES_BY_FILTER`] and does not name the ids of what it changes.
     may_be_slow: bool,
-    /// Whether every node that knows the method accepts a fence with it.
-    accepts_fence: bool,
     /// Whether a failed attempt may have been executed.
     pub(crate) may_have_applied: bool,
     /// Whether a retry is safe even if `may_have_applied` is set. True for a write only if the session deduplicates it.
     pub(crate) is_idempotent: bool,
-    /// Whether the caller can do without this call, so that it ends at the first node that does not implement it.
-    is_optional: bool,
     /// Whether the last attempt was refused during a rotation of the credentials.
     pub(crate) failed_by_rotation: bool,
     /// The trace id that all attempts of this call share on all nodes.
@@ -120,10 +114,8 @@ impl<'a> Call<'a> {
             stale_responses: 0,
             min_revision: 0,
             may_be_slow: false,
-            accepts_fence: false,
             may_have_applied: false,
             is_idempotent: true,
-            is_optional: false,
             failed_by_rotation: false,
             trace: client.shared.trace_ids.trace(),
         }
@@ -150,11 +142,6 @@ impl<'a> Call<'a> {
     /// Sets the revision that a node must have applied to serve this call.
     pub(crate) fn with_min_revision(self, min_revision: u64) -> Self {
         Self { min_revision, ..self }
-    }
-
-    /// Ends the call at the first node that does not implement it, instead of trying others until the deadline.
-    pub(super) fn optional(self) -> Self {
-        Self { is_optional: true, ..self }
     }
 
     pub(crate) fn client(&self) -> &'a Client {
@@ -185,7 +172,6 @@ impl<'a> Call<'a> {
         let selects_by_id = || message.windows(ID_FIELD.len()).any(|part| part == ID_FIELD);
         self.may_be_slow =
             message.len() > limits::MULTIPLEXED_BYTES || (WRITES_BY_FILTER.contains(&path) && !selects_by_id());
-        self.accepts_fence = path.starts_with(MAILBOX_SERVICE);
         let may_be_slow = self.may_be_slow;
         let send = |request, connection: Connection| async move {
             match may_be_slow {
@@ -239,7 +225,7 @@ impl<'a> Call<'a> {
             // A status without a source was sent by the node, so the node is alive, whatever the status says.
             Some(Err(status)) if status.source().is_none() => {
                 endpoint.record_success();
-                (self.rejection(&status), FailureKind::Rejected)
+                (error_from_status(&status), FailureKind::Rejected)
             }
             Some(Err(status)) if !timed_out(&status) => {
                 endpoint.record_failure();
@@ -264,19 +250,6 @@ impl<'a> Call<'a> {
         self.failed_by_rotation =
             self.client.shared.credentials.is_due_to_rotation(&error, started_at, remaining).await;
         Err(self.client.shared.credentials.explain(error))
-    }
-
-    /// Converts an error status sent by a node. A node that does not know a method rejects the fence before it notices
-    /// the unknown method, so that rejection is mapped to `UNIMPLEMENTED`.
-    fn rejection(&self, status: &Status) -> Error {
-        match error_from_status(status) {
-            Error::InvalidArgument { field, rule, .. }
-                if self.accepts_fence && field == "fence" && rule.starts_with("can only be used for writes") =>
-            {
-                error_from_status(&Status::unimplemented(""))
-            }
-            error => error,
-        }
     }
 
     /// Starts the OpenTelemetry span of an attempt, if the caller has one, and makes it the parent of the node's span.
@@ -328,10 +301,6 @@ impl<'a> Call<'a> {
         let session_expired = matches!(error, Error::SessionExpired { .. });
         self.may_have_applied |= is_write && !session_expired && error.may_have_applied();
         self.stale_responses += usize::from(matches!(error, Error::TooStale { .. }));
-        if self.gives_up_on(error) {
-            // The caller's fallback call can go to the same node.
-            return;
-        }
         if let Error::Unavailable { leader, .. } = error {
             endpoints.forget_leader(endpoint);
             if let Some(leader) = leader {
@@ -343,18 +312,11 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Whether this error ends an optional call. After an attempt that may have been executed, the caller must not fall back to
-    /// another call.
-    fn gives_up_on(&self, error: &Error) -> bool {
-        self.is_optional && !self.may_have_applied && is_unimplemented(error)
-    }
-
     /// Waits until the next attempt is due. Errors: the final error of the call, if it must not or cannot be attempted again.
     pub(crate) async fn wait_to_retry(&mut self, error: Error) -> Result<()> {
         let failed_by_rotation = std::mem::take(&mut self.failed_by_rotation);
         let is_final = match &error {
             _ if failed_by_rotation => false,
-            error if self.gives_up_on(error) => true,
             // Retrying the same node, or all of them, will not make the data fresher soon.
             Error::TooStale { .. } => {
                 matches!(self.preference, Preference::Only(_))
@@ -458,11 +420,6 @@ pub(crate) fn with_address(error: Error, address: &str) -> Error {
         }
         error => error,
     }
-}
-
-/// Whether a node did not know the call, because it runs an earlier release.
-pub(super) fn is_unimplemented(error: &Error) -> bool {
-    error.cause() == Cause::UnknownCall
 }
 
 fn timed_out(status: &tonic::Status) -> bool {

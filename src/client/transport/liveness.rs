@@ -7,7 +7,7 @@
 use std::{error::Error as _, time::Duration};
 
 use bytes::Bytes;
-use meshstore_api::{model::features, proto::v1::StatusResponse};
+use meshstore_api::proto::v1::StatusResponse;
 use prost::Message;
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Response, Status};
@@ -17,8 +17,6 @@ use crate::Client;
 
 /// The method that a probe calls; its request is empty.
 const STATUS_METHOD: &str = "/meshstore.v1.Cluster/Status";
-/// From this feature level on, nodes report whether they are the leader but have lost their quorum. Older ones may not.
-const QUORUM_REPORT_LEVEL: u32 = features::REQUESTS;
 
 /// What a node is working on.
 #[derive(Clone, Copy)]
@@ -96,12 +94,7 @@ impl Work {
         match self {
             Self::Read { min_revision } => status.leader_id != 0 && status.revision >= min_revision,
             Self::Upload => status.leader_id != 0 && !status.without_quorum,
-            Self::LeaderOnly => {
-                status.leader_id == status.node_id
-                    && status.leader_id != 0
-                    && !status.without_quorum
-                    && status.known_feature_level >= QUORUM_REPORT_LEVEL
-            }
+            Self::LeaderOnly => status.leader_id == status.node_id && status.leader_id != 0 && !status.without_quorum,
         }
     }
 }

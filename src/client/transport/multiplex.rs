@@ -2,7 +2,7 @@
 //!
 //! A separate stream for each small call would be most of its cost, on both sides. So calls that wait to be sent go together in
 //! one message, responses come back together, and each response is matched to its call by a number. The first call opens the
-//! stream; after it broke, the next call opens another. A node that does not know this service (an older one) is called by
+//! stream; after it broke, the next call opens another. An address without this service (a proxy may hide it) is called by
 //! ordinary gRPC calls.
 //!
 //! A node that is about to stop announces this in the stream. It still completes the calls that it has received, and the next
@@ -47,7 +47,7 @@ use super::{
 
 /// No further call is added to a message that has this many bytes of requests.
 const BATCH_BYTES: usize = 64 << 10;
-/// How long ordinary calls are made to a node that does not know the service. It may be upgraded in the meantime.
+/// How long ordinary calls are made to an address that lacks the service, before it is tried again.
 const FALLBACK_PERIOD: Duration = Duration::from_secs(60);
 /// A call falls back to an ordinary gRPC call after this many streams broke before it was sent.
 const MAX_STREAM_ATTEMPTS: u32 = 3;

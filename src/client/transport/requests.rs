@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use tonic::{Request, transport::Channel};
 
 use super::{
-    call::{Call, Retryable, is_unimplemented},
+    call::{Call, Retryable},
     endpoints::{Endpoint, Preference},
     failures::FailedAttempts,
     multiplex::AUTHORIZATION,
@@ -66,12 +66,6 @@ impl Client {
     pub(crate) async fn call<R: Rpc>(&self, preference: Preference, request: R) -> Result<R::Response> {
         let call = Call::new(self, R::METHOD.name, preference);
         R::decode(request.encode().send(call).await?)
-    }
-
-    /// Like [`call`](Self::call) to the leader. Returns `None` if a node does not implement it.
-    pub(crate) async fn call_if_implemented<R: Rpc>(&self, request: R) -> Result<Option<R::Response>> {
-        let call = Call::new(self, R::METHOD.name, Preference::Leader).optional();
-        if_implemented(request.encode().send(call).await.and_then(R::decode))
     }
 
     /// Like [`call`](Self::call), with an explicit deadline, such as that of an enclosing call.
@@ -158,14 +152,6 @@ impl Client {
         Ok(response)
     }
 
-    /// Like [`execute`](Self::execute), outside of transactions. Returns `None` if a node does not implement the write, which was
-    /// then not executed.
-    pub(crate) async fn execute_if_implemented<R: Write>(&self, request: R) -> Result<Option<R::Response>> {
-        let call = Call::new(self, R::METHOD.name, Preference::Leader).optional();
-        let response = if_implemented(request.encode().write_with(call).await.and_then(R::decode))?;
-        Ok(response.inspect(|response| self.observe_write(R::written(response))))
-    }
-
     /// Retries a write until it gets a response. Without a session it gives up after the first unknown outcome.
     pub(crate) async fn retry_write<A: Retryable>(&self, mut call: Call<'_>, write: &A) -> Result<A::Response> {
         if !self.shared.exactly_once {
@@ -198,14 +184,6 @@ impl Client {
         if !knows_leader_address && leader_id != 0 {
             self.shared.spawn_member_refresh();
         }
-    }
-}
-
-/// Turns the error of an optional call that a node does not implement into `None`.
-pub(super) fn if_implemented<T>(outcome: Result<T>) -> Result<Option<T>> {
-    match outcome {
-        Err(error) if is_unimplemented(&error) => Ok(None),
-        outcome => outcome.map(Some),
     }
 }
 

@@ -49,12 +49,7 @@ impl EncodedRequest {
     /// Sends the request as a write of the client's session, with retries.
     pub(super) fn write(self, client: &Client) -> ResponseFuture<'_> {
         let call = Call::new(client, self.method.name, Preference::Leader);
-        self.write_with(call)
-    }
-
-    /// Like [`write`](Self::write), with the settings of this call.
-    pub(super) fn write_with(self, call: Call<'_>) -> ResponseFuture<'_> {
-        Box::pin(async move { call.client().retry_write(call, &self).await })
+        Box::pin(async move { client.retry_write(call, &self).await })
     }
 }
 

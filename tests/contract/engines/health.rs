@@ -45,7 +45,7 @@ fn health_follows_the_engines_and_explains_absent_nodes() {
 #[test]
 fn backlogs_are_visible_only_with_read_permission() {
     with_mesh("a-b", async |lab| {
-        let health = lab.restricted_to("a").await.topology().health(MESH).await.unwrap().unwrap();
+        let health = lab.restricted_to("a").await.topology().health(MESH).await.unwrap();
         assert_eq!(health.nodes.iter().map(|node| node.backlog.is_some()).collect::<Vec<_>>(), [true, false]);
     });
 }

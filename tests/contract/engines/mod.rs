@@ -78,7 +78,7 @@ impl Lab {
     }
 
     async fn health(&self) -> MeshHealth {
-        self.client.topology().health(MESH).await.unwrap().unwrap()
+        self.client.topology().health(MESH).await.unwrap()
     }
 
     async fn node(&self, name: &str) -> NodeHealth {

@@ -52,8 +52,7 @@ pub struct IndexRange {
 }
 
 impl IndexRange {
-    /// The canonical empty range. It avoids a last index of 0, which list requests and nodes of earlier releases
-    /// interpret as the end of the log.
+    /// The canonical empty range. It avoids a last index of 0, which list requests interpret as the end of the log.
     const EMPTY: Self = Self { first: 2, last: Some(1) };
 
     /// From `first` through `last`, or without `last` to the end of the log.

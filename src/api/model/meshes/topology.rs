@@ -405,28 +405,6 @@ pub struct KeepExisting {
     pub routes: bool,
 }
 
-impl KeepExisting {
-    /// Checks that planned edits delete nothing that must be kept. An older leader ignores these options and may plan such
-    /// deletions. Errors: `Refused`.
-    pub fn check(self, edits: &[Edit]) -> Result<()> {
-        let deleted = || edits.iter().filter(|edit| edit.after.is_none()).filter_map(|edit| edit.before.as_ref());
-        let is_deleted = |id: &String| deleted().any(|item| item.id() == id);
-        let deletes_kept_item = deleted().any(|item| match item {
-            Item::Node(_) => self.nodes,
-            Item::Route(route) => {
-                self.routes && !is_deleted(&route.source_node_id) && !is_deleted(&route.target_node_id)
-            }
-            _ => false,
-        });
-        if deletes_kept_item {
-            let text = "the leader runs an older meshstore, which would delete the nodes or routes that are not \
-                        named: name them, or upgrade it first";
-            return Err(Error::Refused(text.into()));
-        }
-        Ok(())
-    }
-}
-
 /// A node in a [`Spec`]. Fields that are `None` stay as they are, or get their defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeSpec {

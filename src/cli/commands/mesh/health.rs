@@ -21,13 +21,12 @@ pub(super) async fn show(session: &Session, mesh: &str) -> Result<(), Failure> {
 
 struct MeshStatus {
     graph: Graph,
-    /// `None` if the cluster is too old to report it.
-    health: Option<MeshHealth>,
+    health: MeshHealth,
 }
 
 impl MeshStatus {
     fn of(&self, node: &Node) -> Option<&NodeHealth> {
-        let nodes = &self.health.as_ref()?.nodes;
+        let nodes = &self.health.nodes;
         nodes.get(nodes.binary_search_by(|other| other.node_name.cmp(&node.name)).ok()?)
     }
 
@@ -97,8 +96,8 @@ fn status_json(status: &MeshStatus) -> Value {
     };
     json!({
         "revision": graph.revision,
-        "health": health.as_ref().map(|mesh| mesh.health.name()),
-        "partitions": health.as_ref().map(|mesh| mesh.partitions),
+        "health": health.health.name(),
+        "partitions": health.partitions,
         "nodes": nodes_by_name(graph).into_iter().map(node).collect::<Vec<_>>(),
         "routes": observed_routes(graph).into_iter().map(route).collect::<Vec<_>>(),
     })
@@ -139,8 +138,7 @@ fn status_text(status: &MeshStatus) -> String {
         let rows = observed_routes(graph).into_iter().map(route);
         text.push_str(&output::table(&["route", "state", "latency ms", "loss"], rows));
     }
-    text.extend(health.as_ref().map(|health| format!("\n\n{}", summary(health))));
-    text
+    format!("{text}\n\n{}", summary(health))
 }
 
 fn summary(MeshHealth { health, partitions, links_down, nodes }: &MeshHealth) -> String {

@@ -99,8 +99,7 @@ impl Mailbox {
     }
 
     /// Releases up to 1,000 messages that no handler has seen. Unlike [`nack`](Self::nack) it does not count the
-    /// delivery, and skips claims that are lost. With a node of an earlier release it does nothing, and the claims
-    /// expire.
+    /// delivery, and skips claims that are lost.
     ///
     /// Errors: `InvalidArgument`.
     pub async fn release(&self, claims: impl IntoIterator<Item = Claim>) -> Result<()> {
@@ -128,7 +127,7 @@ impl Mailbox {
         let request =
             v1::ReleaseClaimsRequest { mailbox: self.name.clone(), claims: list::convert(claims), request_id };
         // Unfenced, so that a consumer that has lost its lock can still release its messages.
-        self.client.without_fence().call_if_implemented(request).await.map(drop)
+        self.client.without_fence().call(Preference::Leader, request).await.map(drop)
     }
 }
 

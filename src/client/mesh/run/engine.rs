@@ -112,7 +112,7 @@ impl EngineRunner {
     /// and forwards those for other nodes.
     ///
     /// Errors, only at the start: `InvalidArgument`; `NotFound` for the node; `Unauthenticated`; `PermissionDenied`; `Refused` if it
-    /// has run before, or a member of the cluster is too old.
+    /// has run before.
     pub async fn run<F>(&self, handler: impl Fn(Delivery) -> F + Send + Sync + 'static) -> Result<StopReason>
     where
         F: Future<Output = Result<(), HandlerError>> + Send + 'static,

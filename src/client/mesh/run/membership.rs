@@ -95,8 +95,7 @@ impl<'a> Membership<'a> {
                 services: list::convert(declared.services.clone()),
                 ..self.template.clone()
             };
-            let too_old = || Error::Refused("the cluster cannot run engines: upgrade all of its nodes".into());
-            client.execute_if_implemented(request).await?.ok_or_else(too_old)
+            client.execute(request).await
         };
         let (address, response) = match previous.map(|previous| previous.mailbox.name().to_owned()) {
             Some(address) => (address.clone(), start(address).await?),

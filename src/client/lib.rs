@@ -83,6 +83,7 @@ pub use meshstore_api::{
         policy::{EffectiveRule, Granted, PolicyExplanation, PolicyGrant, Quota, Resource, Role, Rule, Surface},
         principal::Principal,
         query::{Access, Explanation, Found, Index, SortField},
+        update_mask::{CollectionSettingsChange, DocumentRetentionChange, QuotaChange, RetentionChange, RoleChange},
         watch::{Change as Watched, Changed, Keys, NamespaceEvent, Target},
     },
     proto::v1::{

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use meshstore::{
     Client, Error,
-    client::{Change, Delivery, Message, MessageFilter, Target, Transaction, mailbox::Mail},
+    client::{Change, Delivery, Message, MessageFilter, Target, Transaction, mailbox::{Mail, MailboxSettings}},
 };
 use meshstore_api::model::features;
 use meshstore_test_support::{nodes::Nodes, simulated};
@@ -80,8 +80,8 @@ async fn an_engine_reads_only_its_own_mailbox_and_sends_only_in_its_own_name() {
 
     assert_denied(de.mailbox("pt").next().await);
     assert_denied(de.mailbox("pt").status().await);
-    assert_denied(de.mailbox("pt").configure(Default::default()).await);
-    assert_denied(de.mailboxes().configure(Default::default()).await);
+    assert_denied(de.mailbox("pt").configure(MailboxSettings::default()).await);
+    assert_denied(de.mailboxes().configure(MailboxSettings::default()).await);
     assert_denied(de.mailboxes().list_all("").await);
     assert_denied(de.messages().get("theirs").await);
     assert_denied(de.messages().get_large("theirs").await);

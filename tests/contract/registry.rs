@@ -313,13 +313,13 @@ async fn names_are_unique_if_so_configured(registry: &Registry) {
         matches!(&reported, Error::AlreadyExists { kind: "contract", name, .. } if name.contains(&one) && name.contains("names are unique")),
         "{reported}"
     );
-    contracts.set_settings(Settings { unique_names: false, ..Settings::default() }).await.unwrap();
+    contracts.set_settings(Settings { unique_names: false, ..Settings::default() }.into()).await.unwrap();
     let result = contracts.create(&same.to_string()).await;
     let strict = Settings { refuse_findings: true, unique_names: true };
-    contracts.set_settings(strict.clone()).await.unwrap();
+    contracts.set_settings(strict.clone().into()).await.unwrap();
     assert_eq!(contracts.settings().await.unwrap(), strict);
     let poor = contracts.create(&contract(&unique("poor"), "1.0.0", json!([])).to_string()).await;
-    contracts.set_settings(Settings::default()).await.unwrap();
+    contracts.set_settings(Settings::default().into()).await.unwrap();
     result.unwrap();
     assert!(matches!(poor.unwrap_err(), Error::Refused(reason) if reason.contains("has no fields")));
 }

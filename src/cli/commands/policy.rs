@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use meshstore_api::{model::update_mask::UpdateMask, proto::v1};
-use meshstore_client::{Client, EffectiveRule, Granted, PolicyExplanation, PolicyGrant, Principal, Quota, Role, Rule};
+use meshstore_api::proto::v1;
+use meshstore_client::{
+    Client, EffectiveRule, Granted, PolicyExplanation, PolicyGrant, Principal, Quota, QuotaChange, Role, RoleChange,
+    Rule,
+};
 use prost::Message as _;
 use serde_json::{Value as Json, json};
 
@@ -116,19 +119,15 @@ impl QuotaCommand {
         match self {
             Self::Put { of, calls, documents, bytes } => {
                 let policy = session.writer()?.policy();
-                let current = policy.quotas().await?.into_iter().find(|quota| quota.of == of).unwrap_or_default();
-                let quota = Quota {
-                    of,
-                    calls_per_second: calls.unwrap_or(current.calls_per_second),
-                    max_documents: documents.unwrap_or(current.max_documents),
-                    max_bytes: bytes.unwrap_or(current.max_bytes),
+                let change = match (calls, documents, bytes) {
+                    // A change cannot be empty. This keeps an existing quota, or creates one without limits.
+                    (None, None, None) => {
+                        let existing = policy.quotas().await?.into_iter().find(|quota| quota.of == of);
+                        existing.unwrap_or(Quota { of, ..Quota::default() }).into()
+                    }
+                    _ => QuotaChange { of, calls_per_second: calls, max_documents: documents, max_bytes: bytes },
                 };
-                let mask = UpdateMask::of([
-                    ("calls_per_second", calls.is_some()),
-                    ("max_documents", documents.is_some()),
-                    ("max_bytes", bytes.is_some()),
-                ]);
-                out.written(policy.put_quota_masked(quota, mask).await?)
+                out.written(policy.put_quota(change).await?)
             }
             Self::Delete { of } => out.written(session.writer()?.policy().delete_quota(&of).await?),
             Self::List => {
@@ -226,13 +225,9 @@ impl Command {
                 out.print(&explanation_json(&explained, &needed), || explanation_text(&explained, &principal, &needed))
             }
             Self::Quota(command) => command.run(session).await,
-            Self::Role(RoleCommand::Put { name, rules, description }) => {
-                let policy = session.writer()?.policy();
-                let current = policy.roles().await?.into_iter().find(|role| role.name == name);
-                let mask = UpdateMask::of([("rules", true), ("description", description.is_some())]);
-                let description = description.or(current.map(|role| role.description)).unwrap_or_default();
-                out.written(policy.put_role_masked(Role { name, description, rules, is_system: false }, mask).await?)
-            }
+            Self::Role(RoleCommand::Put { name, rules, description }) => out.written(
+                session.writer()?.policy().put_role(RoleChange { name, description, rules: Some(rules) }).await?,
+            ),
             Self::Role(RoleCommand::Delete { name }) => {
                 out.written(session.writer()?.policy().delete_role(&name).await?)
             }

@@ -9,7 +9,7 @@ use meshstore_api::{
         identity::WhoAmI,
         millis,
         policy::{Granted, PolicyExplanation, PolicyGrant, Quota, Role, Rule},
-        update_mask::UpdateMask,
+        update_mask::{Maskable, QuotaChange, RoleChange},
     },
     proto::v1,
 };
@@ -72,15 +72,11 @@ impl Policy {
         pages::all(|page| self.grants(to, page)).await
     }
 
-    /// Creates a role, or replaces its rules.
+    /// Creates or changes a role. A whole [`Role`] replaces it.
     ///
     /// Errors: `InvalidArgument`; `Refused` for a built-in role; `PermissionDenied`.
-    pub async fn put_role(&self, role: Role) -> Result<Written> {
-        self.put_role_masked(role, UpdateMask::ALL).await
-    }
-
-    #[doc(hidden)] // For the CLI.
-    pub async fn put_role_masked(&self, role: Role, mask: UpdateMask) -> Result<Written> {
+    pub async fn put_role(&self, change: impl Into<RoleChange>) -> Result<Written> {
+        let (role, mask) = Role::with_mask(change.into())?;
         self.0.write(v1::PutRoleRequest { attempt: None, role: Some(role.into()), update_mask: mask.0 }).await
     }
 
@@ -98,15 +94,12 @@ impl Policy {
         self.0.read(v1::ListRolesRequest { read: None }).await?.try_into()
     }
 
-    /// Sets the quota of a principal: how many requests it may make, and how much it may store. Replaces an earlier quota.
+    /// Creates or changes the quota of a principal: how many requests it may make, and how much it may store. A whole
+    /// [`Quota`] replaces it.
     ///
     /// Errors: `InvalidArgument`; `PermissionDenied`.
-    pub async fn put_quota(&self, quota: Quota) -> Result<Written> {
-        self.put_quota_masked(quota, UpdateMask::ALL).await
-    }
-
-    #[doc(hidden)] // For the CLI.
-    pub async fn put_quota_masked(&self, quota: Quota, mask: UpdateMask) -> Result<Written> {
+    pub async fn put_quota(&self, change: impl Into<QuotaChange>) -> Result<Written> {
+        let (quota, mask) = Quota::with_mask(change.into())?;
         self.0.write(v1::PutQuotaRequest { attempt: None, quota: Some(quota.into()), update_mask: mask.0 }).await
     }
 

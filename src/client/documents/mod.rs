@@ -21,12 +21,8 @@ use std::{collections::BTreeSet, time::Duration};
 use meshstore_api::{
     Error, Result,
     model::{
-        document::{
-            Collection, CollectionSettings, Declaration, Document, FindAndUpdate, IndexState, Inserted, Modification,
-            Modified,
-        },
+        document::{Collection, Declaration, Document, FindAndUpdate, IndexState, Inserted, Modification, Modified},
         schema::Misfit,
-        update_mask::UpdateMask,
     },
     proto::{convert::expected, documents::projection, query::fields, v1},
 };
@@ -104,25 +100,13 @@ impl Documents {
     /// Like [`declare`](Self::declare). With `drop_other_indexes`, indexes that are not declared are dropped.
     pub async fn declare_as(
         &self,
-        mut declaration: Declaration,
+        declaration: Declaration,
         drop_other_indexes: bool,
     ) -> Result<v1::RequestCollectionResponse> {
-        let mut mask = UpdateMask::ALL;
-        declaration.settings = declaration.settings.filter(|settings| *settings != CollectionSettings::UNCHANGED);
-        if let Some(settings) = declaration.settings.as_mut().filter(|settings| settings.is_partial()) {
-            let unchanged = CollectionSettings::UNCHANGED;
-            mask = UpdateMask::of([
-                ("ttl_ms", settings.ttl_ms != unchanged.ttl_ms),
-                ("max_documents", settings.max_documents != unchanged.max_documents),
-                ("max_bytes", settings.max_bytes != unchanged.max_bytes),
-            ]);
-            // A leader on an older release ignores the mask, so the unchanged settings are sent with their current
-            // values.
-            *settings = settings.or(self.current_settings().await?);
-        }
         let (service, collection) = self.names();
-        let request = v1::RequestCollectionRequest::new(service, collection, declaration, drop_other_indexes);
-        self.client().execute(v1::RequestCollectionRequest { update_mask: mask.0, ..request.into() }).await
+        self.client()
+            .execute(v1::RequestCollectionRequest::new(service, collection, declaration, drop_other_indexes))
+            .await
     }
 
     /// Like [`declare`](Self::declare), and waits until the new indexes are built. Only then do queries use them, and only then
@@ -163,14 +147,6 @@ impl Documents {
             progress(&collection);
             pending.extend(building);
             tokio::time::sleep(INDEX_POLL_INTERVAL).await;
-        }
-    }
-
-    /// The limits that the collection has now; none if it does not exist.
-    async fn current_settings(&self) -> Result<CollectionSettings> {
-        match self.linearizable().show().await {
-            Err(Error::NotFound { .. }) => Ok(CollectionSettings::default()),
-            result => result.map(|collection| collection.settings),
         }
     }
 

@@ -7,7 +7,7 @@ use meshstore_api::{
     Result,
     model::{
         insight::{Archive, DocumentRetention, RetentionStatus},
-        update_mask::UpdateMask,
+        update_mask::{DocumentRetentionChange, Maskable},
     },
     proto::{query::fields, v1},
 };
@@ -29,7 +29,7 @@ pub struct ArchiveLocation {
 }
 
 impl Documents {
-    /// Limits how long the documents of the collection are kept.
+    /// Limits how long the documents of the collection are kept. A [`DocumentRetentionChange`] changes only some settings.
     ///
     /// ```no_run
     /// use meshstore::client::{Client, DocumentRetention};
@@ -44,12 +44,8 @@ impl Documents {
     ///
     /// Errors: `InvalidArgument`; `NotFound`; `PermissionDenied`; `Refused` if documents are to be archived and no archive
     /// location is configured.
-    pub async fn set_retention(&self, retention: DocumentRetention) -> Result<Written> {
-        self.set_retention_masked(retention, UpdateMask::ALL).await
-    }
-
-    #[doc(hidden)] // For the CLI.
-    pub async fn set_retention_masked(&self, retention: DocumentRetention, mask: UpdateMask) -> Result<Written> {
+    pub async fn set_retention(&self, change: impl Into<DocumentRetentionChange>) -> Result<Written> {
+        let (retention, mask) = DocumentRetention::with_mask(change.into())?;
         let CollectionName { service, collection } = self.name();
         let retention = Some(retention.into());
         let update_mask = mask.0;

@@ -1,6 +1,10 @@
 //! Retention of messages: how long they are kept, and how many.
 
-use meshstore_api::{Result, model::update_mask::UpdateMask, proto::v1};
+use meshstore_api::{
+    Result,
+    model::update_mask::{Maskable, RetentionChange},
+    proto::v1,
+};
 
 use crate::{Client, Page, PageRequest, ReadMode, Retention, Stored, Written, pages};
 
@@ -22,15 +26,11 @@ impl Retentions {
         Self { client: self.client.with_read(mode) }
     }
 
-    /// Creates or replaces the rule of a mailbox.
+    /// Creates or changes the rule of a mailbox. A whole [`Retention`] replaces it.
     ///
     /// Errors: `InvalidArgument` if the rule limits nothing, has an age of less than a second, or would keep no messages.
-    pub async fn set(&self, mailbox: Option<&str>, retention: Retention) -> Result<Written> {
-        self.set_masked(mailbox, retention, UpdateMask::ALL).await
-    }
-
-    #[doc(hidden)] // For the CLI.
-    pub async fn set_masked(&self, mailbox: Option<&str>, retention: Retention, mask: UpdateMask) -> Result<Written> {
+    pub async fn set(&self, mailbox: Option<&str>, change: impl Into<RetentionChange>) -> Result<Written> {
+        let (retention, mask) = Retention::with_mask(change.into())?;
         let mailbox = mailbox_name(mailbox);
         let retention = Some(retention.into());
         self.client.write(v1::SetRetentionRequest { attempt: None, mailbox, retention, update_mask: mask.0 }).await

@@ -5,7 +5,7 @@ use meshstore_api::{
     model::{
         json::written,
         registry::{Command, Items, Part, Question, Settings},
-        update_mask::UpdateMask,
+        update_mask::Maskable,
     },
     proto::v1,
 };
@@ -35,8 +35,10 @@ impl Client {
                 let repository = repository.to_string();
                 self.execute(v1::DeleteRegistryItemRequest { attempt, by, repository, id }).await
             }
-            Command::Configure(settings) => {
-                return self.configure_registry_masked(by, &settings, UpdateMask::ALL).await;
+            Command::Configure(change) => {
+                let (settings, mask) = Settings::with_mask(change)?;
+                let settings_json = written(&settings)?;
+                self.execute(v1::ConfigureRegistryRequest { attempt, by, settings_json, update_mask: mask.0 }).await
             }
             Command::SetDefaults(defaults) => {
                 let settings_json = written(&serde_json::json!({ "defaults": defaults }))?;
@@ -45,13 +47,6 @@ impl Client {
             Command::Rebuild => self.execute(v1::RebuildCatalogRequest { attempt, by }).await,
         };
         Ok(response?.item_json)
-    }
-
-    #[doc(hidden)] // For the CLI.
-    pub async fn configure_registry_masked(&self, by: String, settings: &Settings, mask: UpdateMask) -> Result<String> {
-        let settings_json = written(settings)?;
-        let request = v1::ConfigureRegistryRequest { attempt: None, by, settings_json, update_mask: mask.0 };
-        Ok(self.execute(request).await?.item_json)
     }
 
     /// Queries the contents of the registry.

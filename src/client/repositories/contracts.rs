@@ -7,7 +7,7 @@ use meshstore_api::{Error, Result, model::kind, proto::convert::expected};
 use super::{
     Bump, Command, Contract, ContractAction, ContractFilter, ContractHit, ContractRepository, ContractVersion,
     Defaults, Difference, Items, Part, Push, PushMode, Pushed, Question, Registry, Repository, SchemaCatalogRepository,
-    SchemaEntry, SchemaFilter, Settings, none_if_not_found, parse_item,
+    SchemaEntry, SchemaFilter, Settings, SettingsChange, none_if_not_found, parse_item,
 };
 use crate::storage::async_trait;
 
@@ -86,8 +86,8 @@ impl ContractRepository for Registry {
         self.fetch_one(Question::Settings).await
     }
 
-    async fn set_settings(&self, settings: Settings) -> Result<()> {
-        self.execute::<Settings>(Command::Configure(settings)).await.map(drop)
+    async fn set_settings(&self, change: SettingsChange) -> Result<()> {
+        self.execute::<Settings>(Command::Configure(change)).await.map(drop)
     }
 }
 

@@ -14,8 +14,8 @@ pub use meshstore_api::model::registry::{
     Comment, CommentAction, CommentFilter, Compatibility, Contract, ContractAction, ContractFilter, ContractHit,
     ContractStatus, ContractVersion, Defaults, Deprecation, Detail, Difference, Finding, Issue, IssueAction,
     IssueFilter, IssueStatus, Items, Part, Push, PushMode, Pushed, Question, Rejection, Repository, Resolution, Review,
-    Run, RunAction, RunFilter, RunStatus, SchemaEntry, SchemaFilter, Settings, Severity, Statistics, ValidationFilter,
-    ValidationRecord,
+    Run, RunAction, RunFilter, RunStatus, SchemaEntry, SchemaFilter, Settings, SettingsChange, Severity, Statistics,
+    ValidationFilter, ValidationRecord,
 };
 use meshstore_api::{Error, Result, model::json::written};
 use serde::{Serialize, de::DeserializeOwned};
@@ -101,7 +101,7 @@ pub trait ContractRepository: Send + Sync {
     /// The rules that contracts must satisfy.
     async fn settings(&self) -> Result<Settings>;
     /// Changes the rules that contracts must satisfy.
-    async fn set_settings(&self, settings: Settings) -> Result<()>;
+    async fn set_settings(&self, change: SettingsChange) -> Result<()>;
 }
 
 /// The catalog of the schemas that contracts describe.

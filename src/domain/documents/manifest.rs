@@ -378,7 +378,7 @@ fn read_collection(problems: &mut Problems, location: &str, item: &Value) -> Opt
         description: description.to_owned(),
         schema_hint: hint.map(|hint| Value::from(hint.clone()).to_string()).unwrap_or_default(),
         schema: read_schema(problems, &child_location(location, "schema"), members.get("schema")),
-        settings: None,
+        settings: Default::default(),
         indexes: members.contains_key("indexes").then_some(indexes),
     };
     Some((name.to_owned(), declaration))

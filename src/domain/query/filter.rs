@@ -229,9 +229,7 @@ fn compile_node(filter: &Filter, location: &str) -> Result<Node> {
         }
         Filter::Any(filters) => Node::Any(list("or", filters)?),
         Filter::Not(filter) => Node::Not(Box::new(compile_node(filter, &format!("{location}.not"))?)),
-        Filter::Field(comparison) if comparison.mongodb_field().is_none() => {
-            Node::Test(compile_test(comparison, location)?)
-        }
+        Filter::Field(comparison) if !comparison.like_mongodb => Node::Test(compile_test(comparison, location)?),
         Filter::Field(comparison) => {
             let Test { field, check } = compile_test(comparison, location)?;
             let negation = |field, check| Node::Not(Box::new(Node::LikeMongodb(Test { field, check })));
@@ -247,8 +245,8 @@ fn compile_node(filter: &Filter, location: &str) -> Result<Node> {
 }
 
 fn compile_test(comparison: &Comparison, location: &str) -> Result<Test> {
-    let Comparison { field, operator, operand } = comparison;
-    let field = Field::parse(&format!("{location}.field"), comparison.mongodb_field().unwrap_or(field))?;
+    let Comparison { field, operator, operand, .. } = comparison;
+    let field = Field::parse(&format!("{location}.field"), field)?;
     Ok(Test { field, check: check(*operator, operand, &format!("{location}.value"))? })
 }
 

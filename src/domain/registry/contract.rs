@@ -14,7 +14,7 @@ use meshstore_api::{
             Bump, Change, Contract, ContractStatus, ContractVersion, Defaults, Difference, Push, PushMode, Pushed,
             Repository, Settings,
         },
-        update_mask::UpdateMask,
+        update_mask::{Maskable, SettingsChange},
     },
 };
 use meshstore_core::View;
@@ -307,10 +307,10 @@ pub fn set_settings(view: &View, settings: &Settings) -> Result<Write> {
     write.ok_or_else(|| Error::Unexpected("settings that write nothing".into()))
 }
 
-/// Changes the settings that the mask names. Also returns all settings as they will be. Errors: `InvalidArgument`.
-pub fn edit_settings(view: &View, settings: &Settings, mask: &UpdateMask) -> Result<(Option<Write>, Settings)> {
+/// Changes some settings. Also returns all settings as they will be.
+pub fn edit_settings(view: &View, change: &SettingsChange) -> Result<(Option<Write>, Settings)> {
     UnitOfWork::run(view, |work| {
-        let merged = mask.merge(settings, work.settings()?)?;
+        let merged = work.settings()?.changed(change.clone());
         work.set_settings(&merged).map(|()| merged)
     })
 }

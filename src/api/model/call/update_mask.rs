@@ -1,17 +1,16 @@
-//! Update masks (field masks): which fields of a group of settings a request changes.
+//! Changes of some settings of a group, and the update masks (field masks) that carry them in a request.
 //!
-//! A client that reads settings and writes all of them back overwrites concurrent changes (a lost update). With a mask
-//! the leader merges the request into the stored settings, under a guard. An older leader ignores the mask, so clients
-//! still send the current values in the other fields.
+//! A client that reads settings and writes all of them back overwrites concurrent changes (a lost update). Instead it
+//! sends a change, such as a [`QuotaChange`], which the leader merges into the stored settings under a guard.
 
 use crate::{
     Error, Result,
     model::{
         document::CollectionSettings,
         insight::DocumentRetention,
-        mailbox::MailboxSettings,
+        mailbox::{MailboxSettings, WhenFull},
         mesh::Retention,
-        policy::{Quota, Role},
+        policy::{Quota, Role, Rule},
         registry::Settings,
     },
 };
@@ -22,57 +21,133 @@ pub struct UpdateMask(pub Vec<String>);
 
 /// Settings whose fields can be changed one by one.
 pub trait Maskable: Clone {
-    /// The fields that a mask may name.
-    const FIELDS: &[&str];
+    /// The same fields, each of them optional.
+    type Change;
 
-    /// Takes the fields that the mask does not name from `stored`.
-    fn keep_unmasked(&mut self, stored: Self, mask: &UpdateMask);
+    /// The change that sets the fields in the mask to these values. Errors: `InvalidArgument` for an unknown field.
+    fn masked(self, mask: &UpdateMask) -> Result<Self::Change>;
+
+    /// The inverse of [`masked`](Self::masked). Errors: `InvalidArgument` if the change sets nothing, since an empty mask
+    /// would reset everything.
+    fn with_mask(change: Self::Change) -> Result<(Self, UpdateMask)>;
+
+    /// These settings after a change.
+    #[must_use]
+    fn changed(self, change: Self::Change) -> Self;
 }
 
 impl UpdateMask {
     /// Changes all fields.
     pub const ALL: Self = Self(Vec::new());
 
-    /// The mask of the fields that are paired with `true`.
-    pub fn of<const N: usize>(fields: [(&str, bool); N]) -> Self {
-        Self(fields.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.into()).collect())
+    /// Merges the settings of a request into the stored ones. Errors: `InvalidArgument` for an unknown field.
+    pub fn merge<T: Maskable>(&self, requested: &T, stored: T) -> Result<T> {
+        Ok(stored.changed(requested.clone().masked(self)?))
+    }
+
+    /// The mask of the fields that are paired with `true`. Errors: `InvalidArgument` if there is none.
+    fn of(fields: &[(&str, bool)]) -> Result<Self> {
+        let names: Vec<String> = fields.iter().filter(|(_, is_set)| *is_set).map(|(name, _)| (*name).into()).collect();
+        if names.is_empty() {
+            return Err(Error::invalid("change", "", "must set at least one field"));
+        }
+        Ok(Self(names))
+    }
+
+    fn check(&self, fields: &[&str]) -> Result<()> {
+        match self.0.iter().find(|name| !fields.contains(&name.as_str())) {
+            Some(unknown) => {
+                Err(Error::invalid("update_mask", unknown, format!("must be one of {}", fields.join(", "))))
+            }
+            None => Ok(()),
+        }
     }
 
     fn includes(&self, field: &str) -> bool {
         self.0.is_empty() || self.0.iter().any(|name| name == field)
     }
-
-    /// Merges the settings of a request into the stored ones. Errors: `InvalidArgument` for an unknown field.
-    pub fn merge<T: Maskable>(&self, requested: &T, stored: T) -> Result<T> {
-        if let Some(unknown) = self.0.iter().find(|name| !T::FIELDS.contains(&name.as_str())) {
-            return Err(Error::invalid("update_mask", unknown, format!("must be one of {}", T::FIELDS.join(", "))));
-        }
-        let mut merged = requested.clone();
-        merged.keep_unmasked(stored, self);
-        Ok(merged)
-    }
 }
 
-macro_rules! maskable {
-    ($($settings:ident { $($field:ident),* })*) => {$(
-        impl Maskable for $settings {
-            const FIELDS: &[&str] = &[$(stringify!($field)),*];
+/// Defines the change of each group of settings. A name in parentheses is the field that says whose settings they are.
+macro_rules! changes {
+    ($($change:ident of $settings:ident $(($key:ident))? { $($field:ident: $type:ty),* $(,)? })*) => {$(
+        #[doc = concat!("A change of [`", stringify!($settings), "`]. Fields that are `None` stay as they are.")]
+        #[derive(Clone, Debug, Default, PartialEq, Eq)]
+        pub struct $change {
+            $(
+                #[doc = concat!("See [`", stringify!($settings), "::", stringify!($key), "`].")]
+                pub $key: String,
+            )?
+            $(
+                #[doc = concat!("The new [`", stringify!($settings), "::", stringify!($field), "`].")]
+                pub $field: Option<$type>,
+            )*
+        }
 
-            fn keep_unmasked(&mut self, stored: Self, mask: &UpdateMask) {
-                $(if !mask.includes(stringify!($field)) {
-                    self.$field = stored.$field;
+        /// Sets every field.
+        impl From<$settings> for $change {
+            fn from(settings: $settings) -> Self {
+                Self { $($key: settings.$key,)? $($field: Some(settings.$field)),* }
+            }
+        }
+
+        impl Maskable for $settings {
+            type Change = $change;
+
+            fn masked(self, mask: &UpdateMask) -> Result<$change> {
+                mask.check(&[$(stringify!($field)),*])?;
+                Ok($change { $($key: self.$key,)? $($field: mask.includes(stringify!($field)).then_some(self.$field)),* })
+            }
+
+            fn with_mask(change: $change) -> Result<(Self, UpdateMask)> {
+                let mask = UpdateMask::of(&[$((stringify!($field), change.$field.is_some())),*])?;
+                Ok((Self::default().changed(change), mask))
+            }
+
+            fn changed(mut self, change: $change) -> Self {
+                $(self.$key = change.$key;)?
+                $(if let Some(value) = change.$field {
+                    self.$field = value;
                 })*
+                self
             }
         }
     )*};
 }
 
-maskable! {
-    CollectionSettings { ttl_ms, max_documents, max_bytes }
-    DocumentRetention { after_ms, field, archive }
-    MailboxSettings { max_messages, when_full, max_age_ms, max_deliveries, claim_ms, dedup_window_ms }
-    Quota { calls_per_second, max_documents, max_bytes }
-    Retention { max_age_ms, max_count }
-    Role { description, rules }
-    Settings { unique_names, refuse_findings }
+changes! {
+    CollectionSettingsChange of CollectionSettings { ttl_ms: u64, max_documents: u64, max_bytes: u64 }
+    DocumentRetentionChange of DocumentRetention { after_ms: u64, field: String, archive: bool }
+    MailboxSettingsChange of MailboxSettings {
+        max_messages: Option<u64>,
+        when_full: WhenFull,
+        max_age_ms: Option<u64>,
+        max_deliveries: Option<u32>,
+        claim_ms: Option<u64>,
+        dedup_window_ms: Option<u64>,
+    }
+    QuotaChange of Quota (of) { calls_per_second: u32, max_documents: u64, max_bytes: u64 }
+    RetentionChange of Retention { max_age_ms: Option<u64>, max_count: Option<u64> }
+    RoleChange of Role (name) { description: String, rules: Vec<Rule> }
+    SettingsChange of Settings { unique_names: bool, refuse_findings: bool }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_keeps_the_fields_that_it_does_not_set() {
+        let stored = Quota { of: "*".into(), calls_per_second: 1, max_documents: 2, max_bytes: 3 };
+        let change = QuotaChange { of: "*".into(), max_documents: Some(0), ..QuotaChange::default() };
+        let (requested, mask) = Quota::with_mask(change).unwrap();
+        assert_eq!(mask.0, ["max_documents"]);
+        assert_eq!(mask.merge(&requested, stored.clone()), Ok(Quota { max_documents: 0, ..stored }));
+    }
+
+    #[test]
+    fn an_empty_change_is_refused_instead_of_resetting_everything() {
+        let refused = Retention::with_mask(RetentionChange::default());
+        assert!(matches!(refused, Err(Error::InvalidArgument { field, .. }) if field == "change"));
+    }
 }

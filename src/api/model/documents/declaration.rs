@@ -5,13 +5,10 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::model::{
-    document::{CollectionSettings, Declaration, IndexSpec, TextIndex},
+    document::{Declaration, IndexSpec, TextIndex},
+    millis,
     query::SortField,
 };
-
-/// The sentinel for a limit that a declaration leaves unchanged. It is never sent: a request has all limits or none. It is not
-/// `u64::MAX`, which programs use for "unlimited".
-const UNSET: u64 = u64::MAX - 1;
 
 impl Declaration {
     /// An empty declaration: it creates a collection without schema or indexes, or leaves an existing one as it is.
@@ -43,50 +40,18 @@ impl Declaration {
 
     /// Deletes each document after this time since its last write; zero keeps them. The other limits stay as they are.
     #[must_use]
-    pub fn ttl(self, ttl: Duration) -> Self {
-        let ttl_ms = explicit_limit(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
-        let settings = self.settings.unwrap_or(CollectionSettings::UNCHANGED);
-        Self { settings: Some(CollectionSettings { ttl_ms, ..settings }), ..self }
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.settings.ttl_ms = Some(millis(ttl));
+        self
     }
 
     /// Limits the number of documents and their size in bytes; 0 for no limit. The time to live stays as it is.
     #[must_use]
-    pub fn at_most(self, max_documents: u64, max_bytes: u64) -> Self {
-        let ttl_ms = self.settings.map_or(UNSET, |settings| settings.ttl_ms);
-        let settings = CollectionSettings {
-            ttl_ms,
-            max_documents: explicit_limit(max_documents),
-            max_bytes: explicit_limit(max_bytes),
-        };
-        Self { settings: Some(settings), ..self }
+    pub fn at_most(mut self, max_documents: u64, max_bytes: u64) -> Self {
+        self.settings.max_documents = Some(max_documents);
+        self.settings.max_bytes = Some(max_bytes);
+        self
     }
-}
-
-impl CollectionSettings {
-    /// In a declaration, leaves each limit as it is. To change only one:
-    /// `CollectionSettings { max_bytes: 1 << 30, ..CollectionSettings::UNCHANGED }`.
-    pub const UNCHANGED: Self = Self { ttl_ms: UNSET, max_documents: UNSET, max_bytes: UNSET };
-
-    /// Whether any limit is left unchanged.
-    pub fn is_partial(self) -> bool {
-        [self.ttl_ms, self.max_documents, self.max_bytes].contains(&UNSET)
-    }
-
-    /// Fills in the limits that are left unchanged from `current`.
-    #[must_use]
-    pub fn or(self, current: Self) -> Self {
-        let or_current = |declared, current| if declared == UNSET { current } else { declared };
-        Self {
-            ttl_ms: or_current(self.ttl_ms, current.ttl_ms),
-            max_documents: or_current(self.max_documents, current.max_documents),
-            max_bytes: or_current(self.max_bytes, current.max_bytes),
-        }
-    }
-}
-
-/// Maps a caller's limit that happens to equal [`UNSET`] to `u64::MAX`, so that it is not taken for the sentinel.
-fn explicit_limit(limit: u64) -> u64 {
-    if limit == UNSET { u64::MAX } else { limit }
 }
 
 impl IndexSpec {

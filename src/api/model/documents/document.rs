@@ -1,5 +1,6 @@
 //! The data broker's collections and documents, and the requests about them.
 
+use crate::model::update_mask::CollectionSettingsChange;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
@@ -34,9 +35,8 @@ pub struct Declaration {
     pub schema_hint: String,
     /// The schema (`model::schema`) to which documents must conform, as JSON; empty for none. `None` leaves it as it is.
     pub schema: Option<String>,
-    /// The limits of the collection. `None` leaves them as they are; a new collection then has none. See also
-    /// [`CollectionSettings::UNCHANGED`].
-    pub settings: Option<CollectionSettings>,
+    /// The limits to change. A new collection has no others.
+    pub settings: CollectionSettingsChange,
     /// The indexes. `None` leaves them as they are.
     pub indexes: Option<Vec<IndexSpec>>,
 }

@@ -23,6 +23,7 @@ pub use self::{
         RunStatus, Severity, Statistics, ValidationFilter, ValidationRecord,
     },
 };
+pub use super::update_mask::SettingsChange;
 
 /// The kinds of items in the registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -149,7 +150,7 @@ pub enum Command {
         id: String,
     },
     /// Changes the rules that contracts must satisfy. Returns the [`Settings`].
-    Configure(Settings),
+    Configure(SettingsChange),
     /// Rebuilds the catalog of schemas. Returns the number of schemas.
     Rebuild,
     /// Changes the defaults for contracts. Returns the [`Defaults`].

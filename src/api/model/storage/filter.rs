@@ -47,24 +47,9 @@ pub struct Comparison {
     pub operator: Operator,
     /// The operand, as a JSON text.
     pub operand: String,
-}
-
-/// The field prefix that selects MongoDB semantics. A backend that does not know it refuses it, like any other unknown
-/// `$` name.
-const LIKE_MONGODB: &str = "$mongodb.";
-
-impl Comparison {
-    /// The condition with MongoDB semantics: a missing field equals null, `Ne` and `Nin` negate `Eq` and `In`, paths traverse lists,
-    /// and a list matches if one of its elements does. Its field begins with `$mongodb.`.
-    #[must_use]
-    pub fn like_mongodb(self) -> Self {
-        Self { field: format!("{LIKE_MONGODB}{}", self.field), ..self }
-    }
-
-    /// The field without its prefix, if the condition compares [like MongoDB](Self::like_mongodb).
-    pub fn mongodb_field(&self) -> Option<&str> {
-        self.field.strip_prefix(LIKE_MONGODB)
-    }
+    /// Whether a missing field equals null, `Ne` and `Nin` negate `Eq` and `In`, paths traverse lists, and a list matches if
+    /// one of its elements does. It serves gRPC's field of this name; prefer a filter in MongoDB's notation.
+    pub like_mongodb: bool,
 }
 
 /// How a field is compared with the operand.
@@ -159,7 +144,7 @@ impl Filter {
 
     /// A condition on a field; the operand is a JSON text.
     pub fn field(field: impl Into<String>, operator: Operator, operand: impl Into<String>) -> Self {
-        Self::Field(Comparison { field: field.into(), operator, operand: operand.into() })
+        Self::Field(Comparison { field: field.into(), operator, operand: operand.into(), like_mongodb: false })
     }
 
     /// Matches if both filters match.
@@ -241,7 +226,7 @@ impl Filter {
         Ok(filter)
     }
 
-    /// Writes the JSON form, which [`parse`](Self::parse) reads.
+    /// Writes the JSON form, which [`parse`](Self::parse) reads unless a condition is [`like_mongodb`](Comparison::like_mongodb).
     pub fn to_json(&self) -> String {
         let mut text = String::new();
         self.write(&mut text);
@@ -267,9 +252,12 @@ impl Filter {
                 filter.write(output);
                 output.push('}');
             }
-            Self::Field(Comparison { field, operator, operand }) => {
+            Self::Field(Comparison { field, operator, operand, like_mongodb }) => {
                 let field = serde_json::Value::from(field.as_str());
-                output.push_str(&format!("{{\"field\":{field},\"operator\":\"{operator}\",\"value\":{operand}}}"));
+                // The text identifies a query in cursors and caches, so it must show this difference.
+                let flag = if *like_mongodb { ",\"like_mongodb\":true" } else { "" };
+                output
+                    .push_str(&format!("{{\"field\":{field},\"operator\":\"{operator}\",\"value\":{operand}{flag}}}"));
             }
         }
     }
@@ -318,7 +306,7 @@ fn parse_object(raw: &RawValue, path: &str, depth: usize) -> Result<Filter> {
         let operator = text("operator")?;
         let operator = operator.parse().map_err(|rule| Error::invalid(member_path("operator"), &operator, rule))?;
         let operand = members.remove("value").ok_or_else(|| Error::invalid(member_path("value"), "", MEMBERS))?;
-        Filter::Field(Comparison { field, operator, operand: operand.get().to_owned() })
+        Filter::Field(Comparison { field, operator, operand: operand.get().to_owned(), like_mongodb: false })
     };
     match members.pop_first() {
         Some((unknown, _)) => Err(Error::invalid(member_path(&unknown), "", MEMBERS)),

@@ -12,6 +12,7 @@ use crate::{
         mesh::Page,
         query::Explanation,
         schema::{Misfit, TypedField},
+        update_mask::{CollectionSettingsChange, Maskable, UpdateMask},
     },
 };
 
@@ -52,6 +53,8 @@ impl v1::RequestCollectionRequest {
     pub fn new(service: &str, collection: &str, declaration: Declaration, exactly: bool) -> Self {
         let Declaration { description, schema_hint: schema_hint_json, schema: schema_json, settings, indexes } =
             declaration;
+        // A declaration that changes no limit has no settings.
+        let (settings, mask) = CollectionSettings::with_mask(settings).ok().unzip();
         Self {
             attempt: None,
             service: service.into(),
@@ -59,18 +62,22 @@ impl v1::RequestCollectionRequest {
             description,
             schema_hint_json,
             schema_json,
-            settings: settings.map(|settings| settings.or(CollectionSettings::default()).into()),
+            settings: settings.map(Into::into),
             indexes: indexes.map(|indexes| v1::DocumentIndexes { indexes: list::convert(indexes) }),
             exactly,
-            update_mask: Vec::new(),
+            update_mask: mask.unwrap_or_default().0,
         }
     }
 
-    /// The declaration in the request.
-    pub fn declaration(self) -> Declaration {
+    /// The declaration in the request. Errors: `InvalidArgument` for an unknown field in the mask.
+    pub fn declaration(self) -> Result<Declaration> {
         let Self { description, schema_hint_json: schema_hint, schema_json: schema, settings, indexes, .. } = self;
+        let settings = match (settings, UpdateMask(self.update_mask)) {
+            (None, mask) if mask == UpdateMask::ALL => CollectionSettingsChange::default(),
+            (settings, mask) => CollectionSettings::from(settings.unwrap_or_default()).masked(&mask)?,
+        };
         let indexes = indexes.map(|declared| list::convert(declared.indexes));
-        Declaration { description, schema_hint, schema, settings: settings.map(Into::into), indexes }
+        Ok(Declaration { description, schema_hint, schema, settings, indexes })
     }
 }
 

@@ -23,10 +23,9 @@ impl From<Filter> for v1::Filter {
             Filter::All(filters) => filter::Filter::All(list(filters)),
             Filter::Any(filters) => filter::Filter::Any(list(filters)),
             Filter::Not(filter) => filter::Filter::Not(Box::new((*filter).into())),
-            Filter::Field(Comparison { field, operator, operand: value_json }) => {
+            Filter::Field(Comparison { field, operator, operand: value_json, like_mongodb }) => {
                 let operator = FilterOperator::from(operator).into();
-                // The field keeps its `$mongodb.` prefix: an older node refuses the prefix, but would ignore the flag.
-                filter::Filter::Field(v1::FieldCondition { field, operator, value_json, like_mongodb: false })
+                filter::Filter::Field(v1::FieldCondition { field, operator, value_json, like_mongodb })
             }
         };
         Self { filter: Some(filter) }
@@ -100,8 +99,8 @@ fn decode_filter(wire: v1::Filter, path: &str) -> Result<Filter> {
                     "must be an operator that this node supports",
                 )
             };
-            let comparison = Comparison { field, operator: Operator::from_wire(wire).ok_or_else(unknown)?, operand };
-            Filter::Field(if like_mongodb { comparison.like_mongodb() } else { comparison })
+            let operator = Operator::from_wire(wire).ok_or_else(unknown)?;
+            Filter::Field(Comparison { field, operator, operand, like_mongodb })
         }
     })
 }

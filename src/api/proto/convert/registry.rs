@@ -11,7 +11,9 @@ use crate::{
     Error, Result,
     model::{
         json::parsed,
+        registry::Settings,
         registry::{Command, Defaults, Items, Part, Question, Repository},
+        update_mask::{Maskable, UpdateMask},
     },
 };
 
@@ -35,7 +37,7 @@ fn configure(json: &str, update_mask: &[String]) -> Result<Command> {
     match members.contains_key("defaults") {
         true if !update_mask.is_empty() => Err(Error::invalid("update_mask", "", "must be empty with defaults")),
         true => parsed("settings_json", json).map(|DefaultsOnly { defaults }| Command::SetDefaults(defaults)),
-        false => parsed("settings_json", json).map(Command::Configure),
+        false => parsed::<Settings>("settings_json", json)?.masked(mask).map(Command::Configure),
     }
 }
 
@@ -80,7 +82,7 @@ commands! {
     ActOnRegistryItemRequest { repository, id, action_json } =>
         Command::Act { repository: self::repository(&repository)?, id, action: action_json };
     DeleteRegistryItemRequest { repository, id } => Command::Delete { repository: self::repository(&repository)?, id };
-    ConfigureRegistryRequest { settings_json, update_mask } => configure(&settings_json, &update_mask)?;
+    ConfigureRegistryRequest { settings_json, update_mask } => configure(&settings_json, &UpdateMask(update_mask))?;
     RebuildCatalogRequest {} => Command::Rebuild;
 }
 

@@ -125,7 +125,7 @@ async fn copy_collection(session: &Session, from: &Client, name: &str, to: &str)
         description: info.description,
         schema_hint: info.schema_hint,
         schema: Some(schema_during_copy(&info.schema, &schema)?),
-        settings: Some(info.settings),
+        settings: info.settings.into(),
         indexes: Some(info.indexes.into_iter().map(|index| index.spec).collect()),
     };
     live.declare(declaration).await?;

@@ -5,7 +5,9 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressDrawTarget};
 use meshstore_api::model::{file_kind::FileKind, json::describe_error_in, millis};
-use meshstore_client::{Collection, CollectionSettings, Declaration, Documents, IndexSpec, IndexState, TextIndex};
+use meshstore_client::{
+    Collection, CollectionSettingsChange, Declaration, Documents, IndexSpec, IndexState, TextIndex,
+};
 use serde_json::{json, value::RawValue};
 
 use crate::{
@@ -126,12 +128,7 @@ impl Declare {
             Err(meshstore_api::Error::NotFound { .. }) => Collection::default(),
             Err(error) => return Err(error.into()),
         };
-        let unchanged = CollectionSettings::UNCHANGED;
-        let settings = Some(CollectionSettings {
-            ttl_ms: ttl.map_or(unchanged.ttl_ms, millis),
-            max_documents: max_documents.unwrap_or(unchanged.max_documents),
-            max_bytes: max_bytes.unwrap_or(unchanged.max_bytes),
-        });
+        let settings = CollectionSettingsChange { ttl_ms: ttl.map(millis), max_documents, max_bytes };
         let sets_indexes = !indexes.is_empty() || exactly;
         let indexes = indexes.iter().map(|text| parse_index(text)).collect::<Result<Vec<_>, _>>()?;
         let schema_hint = if schema_hint.is_empty() { schema_hint } else { input::object(&schema_hint)? };

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use meshstore_api::model::{millis, update_mask::UpdateMask};
-use meshstore_client::{DocumentRetention, Documents, RetentionStatus, Written};
+use meshstore_api::model::millis;
+use meshstore_client::{DocumentRetentionChange, Documents, RetentionStatus, Written};
 use serde_json::{Value as Json, json};
 
 use crate::{
@@ -66,18 +66,10 @@ pub(crate) struct Set {
 impl Set {
     /// Changes the given settings of the collection's retention, and keeps the others.
     async fn apply(self, documents: &Documents) -> meshstore_api::Result<Written> {
-        let current = match documents.retention().await {
-            Err(meshstore_api::Error::NotFound { .. }) => DocumentRetention::default(),
-            retained => retained?.retention,
-        };
-        let sets_archive = self.archive || self.no_archive;
-        let mask = UpdateMask::of([("after_ms", true), ("field", self.field.is_some()), ("archive", sets_archive)]);
-        let retention = DocumentRetention {
-            after_ms: millis(self.after),
-            field: self.field.unwrap_or(current.field),
-            archive: self.archive || current.archive && !self.no_archive,
-        };
-        documents.set_retention_masked(retention, mask).await
+        let archive = (self.archive || self.no_archive).then_some(self.archive);
+        documents
+            .set_retention(DocumentRetentionChange { after_ms: Some(millis(self.after)), field: self.field, archive })
+            .await
     }
 }
 

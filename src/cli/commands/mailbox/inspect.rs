@@ -3,11 +3,8 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use meshstore_api::{
-    limits,
-    model::{millis, update_mask::UpdateMask},
-};
-use meshstore_client::mailbox::{DeadLetter, DiscardedMail, MailboxSettings, MailboxStatus, WhenFull};
+use meshstore_api::{limits, model::millis};
+use meshstore_client::mailbox::{DeadLetter, DiscardedMail, MailboxSettingsChange, MailboxStatus, WhenFull};
 use serde_json::{Value, json};
 
 use crate::{
@@ -67,40 +64,25 @@ enum FullAction {
 impl Configure {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         let name = self.mailbox.map(super::non_empty_name).transpose()?.unwrap_or_default();
-        let mailbox = session.writer()?.mailbox(name);
-        let mask = self.changes.mask();
-        let settings = self.changes.apply_to(mailbox.settings().await?);
-        session.out.written(mailbox.configure_masked(settings, mask).await?)
+        session.out.written(session.writer()?.mailbox(name).configure(self.changes).await?)
     }
 }
 
-impl Changes {
-    fn mask(&self) -> UpdateMask {
-        UpdateMask::of([
-            ("max_messages", self.max_messages.is_some()),
-            ("when_full", self.when_full.is_some() || self.max_messages == Some(0)),
-            ("max_age_ms", self.max_age.is_some()),
-            ("max_deliveries", self.max_deliveries.is_some()),
-            ("claim_ms", self.claim.is_some()),
-            ("dedup_window_ms", self.dedup_window.is_some()),
-        ])
-    }
-
-    fn apply_to(self, current: MailboxSettings) -> MailboxSettings {
-        let when_full = match self.when_full {
-            Some(FullAction::Refuse) => WhenFull::Refuse,
-            Some(FullAction::DropOldest) => WhenFull::DropOldest,
+impl From<Changes> for MailboxSettingsChange {
+    fn from(changes: Changes) -> Self {
+        let when_full = match changes.when_full {
+            Some(FullAction::Refuse) => Some(WhenFull::Refuse),
+            Some(FullAction::DropOldest) => Some(WhenFull::DropOldest),
             // Without a limit there is nothing to refuse.
-            None if self.max_messages == Some(0) => WhenFull::default(),
-            None => current.when_full,
+            None => (changes.max_messages == Some(0)).then(WhenFull::default),
         };
-        MailboxSettings {
-            max_messages: self.max_messages.or(current.max_messages).filter(|max| *max > 0),
+        Self {
+            max_messages: changes.max_messages.map(|max| (max > 0).then_some(max)),
             when_full,
-            max_age_ms: self.max_age.map(millis).or(current.max_age_ms).filter(|max| *max > 0),
-            max_deliveries: self.max_deliveries.or(current.max_deliveries).filter(|max| *max > 0),
-            claim_ms: self.claim.map(millis).or(current.claim_ms),
-            dedup_window_ms: self.dedup_window.map(millis).or(current.dedup_window_ms),
+            max_age_ms: changes.max_age.map(millis).map(|max| (max > 0).then_some(max)),
+            max_deliveries: changes.max_deliveries.map(|max| (max > 0).then_some(max)),
+            claim_ms: changes.claim.map(millis).map(Some),
+            dedup_window_ms: changes.dedup_window.map(millis).map(Some),
         }
     }
 }

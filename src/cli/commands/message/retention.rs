@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use meshstore_api::model::{millis, update_mask::UpdateMask};
-use meshstore_client::{Retention, Stored};
+use meshstore_api::model::millis;
+use meshstore_client::{Retention, RetentionChange, Stored};
 use serde_json::{Map, Value};
 
 use crate::{
@@ -62,18 +62,10 @@ impl Command {
         let out = &session.out;
         match self {
             Self::Set(Set { mailbox, max_age, max_count }) => {
-                let max_age_ms = max_age.map(millis);
-                let rules = session.writer()?.retention();
-                let current = match rules.get(mailbox.mailbox.as_deref()).await {
-                    Err(meshstore_api::Error::NotFound { .. }) => Retention { max_age_ms: None, max_count: None },
-                    stored => stored?.value,
-                };
-                let retention = Retention {
-                    max_age_ms: max_age_ms.or(current.max_age_ms).filter(|age_ms| *age_ms > 0),
-                    max_count: max_count.or(current.max_count).filter(|count| *count > 0),
-                };
-                let mask = UpdateMask::of([("max_age_ms", max_age.is_some()), ("max_count", max_count.is_some())]);
-                out.written(rules.set_masked(mailbox.mailbox.as_deref(), retention, mask).await?)
+                let limit = |limit: u64| (limit > 0).then_some(limit);
+                let change =
+                    RetentionChange { max_age_ms: max_age.map(millis).map(limit), max_count: max_count.map(limit) };
+                out.written(session.writer()?.retention().set(mailbox.mailbox.as_deref(), change).await?)
             }
             Self::Get(mailbox) => {
                 let name = mailbox.mailbox.unwrap_or_default();

@@ -8,10 +8,10 @@ mod render;
 mod yaml;
 
 use clap::{Args, Subcommand};
-use meshstore_api::{limits, model::update_mask::UpdateMask};
+use meshstore_api::limits;
 use meshstore_client::repositories::{
     Bump, Compatibility, Contract, ContractFilter, ContractStatus, Defaults, Part, Push, PushMode, Registry,
-    SchemaFilter, Settings, StorageBackend,
+    SchemaFilter, SettingsChange, StorageBackend,
 };
 use serde_json::json;
 
@@ -302,17 +302,7 @@ impl Group {
             Command::Check(check) => check.run(out).await,
             Command::Settings { unique_names, refuse_findings, compatibility } => {
                 if unique_names.is_some() || refuse_findings.is_some() {
-                    let registry = writer()?;
-                    let current = registry.contracts().settings().await?;
-                    let settings = Settings {
-                        unique_names: unique_names.unwrap_or(current.unique_names),
-                        refuse_findings: refuse_findings.unwrap_or(current.refuse_findings),
-                    };
-                    let mask = UpdateMask::of([
-                        ("unique_names", unique_names.is_some()),
-                        ("refuse_findings", refuse_findings.is_some()),
-                    ]);
-                    session.writer()?.configure_registry_masked(by.clone(), &settings, mask).await?;
+                    writer()?.contracts().set_settings(SettingsChange { unique_names, refuse_findings }).await?;
                 }
                 if let Some(compatibility) = compatibility {
                     writer()?.set_defaults(Defaults { compatibility }).await?;

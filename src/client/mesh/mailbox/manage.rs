@@ -2,14 +2,17 @@
 
 use meshstore_api::{
     Result,
-    model::update_mask::UpdateMask,
+    model::update_mask::Maskable,
     proto::{
         convert::{expected, list},
         v1,
     },
 };
 
-use super::{DeadLetter, Mailbox, MailboxActivity, MailboxSettings, MailboxStatus, MailboxTotals, Mailboxes};
+use super::{
+    DeadLetter, Mailbox, MailboxActivity, MailboxSettings, MailboxSettingsChange, MailboxStatus, MailboxTotals,
+    Mailboxes,
+};
 use crate::{Page, PageRequest, Written, pages, transport::endpoints::Preference};
 
 impl Mailboxes {
@@ -44,11 +47,11 @@ impl Mailboxes {
         Ok(list::convert(self.client.call(Preference::Leader, request).await?.mailboxes))
     }
 
-    /// Replaces the settings of all mailboxes that have none of their own.
+    /// Like [`Mailbox::configure`], for all mailboxes that have no settings of their own.
     ///
     /// Errors: `InvalidArgument`.
-    pub async fn configure(&self, settings: MailboxSettings) -> Result<Written> {
-        self.client.mailbox("").configure(settings).await
+    pub async fn configure(&self, change: impl Into<MailboxSettingsChange>) -> Result<Written> {
+        self.client.mailbox("").configure(change).await
     }
 
     /// The settings of all mailboxes that have none of their own.
@@ -133,15 +136,11 @@ impl Mailbox {
         }
     }
 
-    /// Replaces the settings of the mailbox.
+    /// Changes the settings of the mailbox. Whole [`MailboxSettings`] replace them.
     ///
     /// Errors: `InvalidArgument`.
-    pub async fn configure(&self, settings: MailboxSettings) -> Result<Written> {
-        self.configure_masked(settings, UpdateMask::ALL).await
-    }
-
-    #[doc(hidden)] // For the CLI.
-    pub async fn configure_masked(&self, settings: MailboxSettings, mask: UpdateMask) -> Result<Written> {
+    pub async fn configure(&self, change: impl Into<MailboxSettingsChange>) -> Result<Written> {
+        let (settings, mask) = MailboxSettings::with_mask(change.into())?;
         let mailbox = self.name.clone();
         let settings = Some(settings.into());
         self.client.write(v1::ConfigureMailboxRequest { attempt: None, mailbox, settings, update_mask: mask.0 }).await

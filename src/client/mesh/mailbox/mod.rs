@@ -19,6 +19,7 @@ pub use meshstore_api::model::{
         Claim, DeadLetter, DiscardedMail, MailboxActivity, MailboxSettings, MailboxStatus, MailboxTotals, Nack,
         WhenFull,
     },
+    update_mask::MailboxSettingsChange,
 };
 
 pub(super) use self::receive::MAX_POLL_WAIT;

@@ -12,6 +12,7 @@ use meshstore_api::{
         document::{CollectionSettings, Declaration, IndexSpec, Permission},
         schema::OnDelete,
         transaction::{Compare, Operation},
+        update_mask::Maskable,
     },
 };
 use meshstore_core::View;
@@ -39,7 +40,7 @@ fn check_declaration(declaration: &Declaration) -> Result<()> {
     if !schema_hint.is_empty() {
         json::check_object("schema_hint", schema_hint, MAX_HINT_BYTES)?;
     }
-    let CollectionSettings { ttl_ms, .. } = settings.unwrap_or_default().or(CollectionSettings::default());
+    let ttl_ms = settings.ttl_ms.unwrap_or_default();
     if ttl_ms > TTL_MAX_MS || (1..TTL_MIN_MS).contains(&ttl_ms) {
         let rule = format!("must be 0, or {TTL_MIN_MS} to {TTL_MAX_MS}");
         return Err(Error::invalid("settings.ttl_ms", ttl_ms.to_string(), rule));
@@ -422,10 +423,8 @@ impl Collection {
         if !schema_hint.is_empty() {
             self.stored.schema_hint.clone_from(schema_hint);
         }
-        if let Some(settings) = settings {
-            let CollectionSettings { ttl_ms, max_documents, max_bytes } = settings.or(self.settings());
-            self.stored = StoredCollection { ttl_ms, max_documents, max_bytes, ..self.stored.clone() };
-        }
+        let CollectionSettings { ttl_ms, max_documents, max_bytes } = self.settings().changed(settings.clone());
+        self.stored = StoredCollection { ttl_ms, max_documents, max_bytes, ..self.stored.clone() };
         self.stored != before
     }
 }

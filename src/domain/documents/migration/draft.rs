@@ -131,7 +131,7 @@ impl Draft {
             description: self.description.clone(),
             schema_hint: String::new(),
             schema: Some(self.schema_text(context)?),
-            settings: self.settings,
+            settings: self.settings.map(Into::into).unwrap_or_default(),
             indexes: Some(self.indexes.clone()),
         })
     }

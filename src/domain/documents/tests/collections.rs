@@ -69,7 +69,7 @@ fn a_declaration_defines_the_desired_state_of_a_collection() {
     let hint = Declaration { schema_hint: "[]".into(), ..Declaration::default() };
     assert_eq!(wrong_field(declare(COLLECTION, &hint)), "schema_hint");
     let ttl =
-        Declaration { settings: Some(CollectionSettings { ttl_ms: 5, ..Default::default() }), ..Default::default() };
+        Declaration { settings: CollectionSettings { ttl_ms: 5, ..Default::default() }.into(), ..Default::default() };
     assert_eq!(wrong_field(declare(COLLECTION, &ttl)), "settings.ttl_ms");
 }
 

@@ -201,7 +201,7 @@ fn an_update_of_equal_values_renews_the_time_to_live() {
     };
     let (write, modified) = update(&store);
     assert!(write.is_none() && (modified.matched, modified.modified) == (1, 0));
-    let settings = Some(CollectionSettings { ttl_ms: 60_000, ..Default::default() });
+    let settings = CollectionSettings { ttl_ms: 60_000, ..Default::default() }.into();
     let declaration = Declaration { settings, ..Default::default() };
     let (declared, _) =
         collection::declare_collection(&store.0.view(9), &shop(), COLLECTION, &declaration, false).unwrap();

@@ -7,10 +7,9 @@ use meshstore_api::{
     Result, limits,
     model::{
         ReadMode,
-        document::{AggregatedPage, CollectionSettings, NewDocument},
+        document::{AggregatedPage, NewDocument},
         mesh::{Page, PageRequest},
         query::SortField,
-        update_mask::UpdateMask,
     },
     proto::{ReadResponse, convert::read_header, query::fields, v1},
 };
@@ -92,13 +91,7 @@ impl<'a, H: TransactionHost> Handler<'a, H> {
         let caller = self.call.caller(request.attempt.take())?;
         let exactly = request.exactly;
         let name = request.collection.clone();
-        let mask = UpdateMask(std::mem::take(&mut request.update_mask));
-        let mut declaration = request.declaration();
-        if declaration.settings.is_some() || mask != UpdateMask::ALL {
-            let requested = declaration.settings.unwrap_or_default();
-            declaration.settings = Some(mask.merge(&requested, CollectionSettings::UNCHANGED)?);
-        }
-
+        let declaration = request.declaration()?;
         let (revision, declared) =
             operations::declare(self.store, caller, &self.actor, &name, &declaration, exactly).await?;
         let collection::Declared { name: collection_id, created, changed, added_indexes, dropped_indexes } = declared;

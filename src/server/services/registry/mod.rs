@@ -10,7 +10,6 @@ use meshstore_api::{
         Principal,
         document::Permission,
         policy::{Resource, Rule, Surface},
-        update_mask::UpdateMask,
     },
     proto::{
         ReadResponse,
@@ -72,11 +71,7 @@ impl Registry {
         Self { node, searches }
     }
 
-    async fn execute<T: RequiredPermissions + Commands>(
-        &self,
-        request: Request<T>,
-        mask: UpdateMask,
-    ) -> RpcResult<v1::RegistryItem> {
+    async fn execute<T: RequiredPermissions + Commands>(&self, request: Request<T>) -> RpcResult<v1::RegistryItem> {
         let principal = request.head.principal().clone();
         let (mut call, request) = Call::open(request).await?;
         let (attempt, author, command) = request.command()?;
@@ -84,7 +79,7 @@ impl Registry {
         let (now_ms, random) = self.node.id_parts();
         let stamp = Stamp::from_parts(now_ms, random, by);
         let caller = call.caller(attempt)?;
-        let (revision, item_json) = operations::execute(self.node.as_ref(), caller, &stamp, &command, &mask).await?;
+        let (revision, item_json) = operations::execute(self.node.as_ref(), caller, &stamp, &command).await?;
         Ok(Response::new(v1::RegistryItem { revision, leader_id: self.node.id(), item_json }))
     }
 
@@ -117,6 +112,7 @@ audited! {
         delete_registry_item(DeleteRegistryItemRequest) -> RegistryItem:
             "delete", |request| subject!(request.repository, json!({ "id": request.id }));
         configure_registry(ConfigureRegistryRequest) -> RegistryItem: "configure", |request| subject!("settings", request.settings_json);
+        configure_registry(ConfigureRegistryRequest);
         rebuild_catalog(RebuildCatalogRequest) -> RegistryItem: "rebuild", |_request| subject!("schemas", "");
     }
     reads {
@@ -144,16 +140,9 @@ macro_rules! calls {
     ) => {
         impl handlers::Registry for Registry {
             $(async fn $command(self: Arc<Self>, request: Request<v1::$sent>) -> RpcResult<v1::RegistryItem> {
-                self.execute(request, UpdateMask::ALL).await
+                self.execute(request).await
             })*
 
-            async fn configure_registry(
-                self: Arc<Self>,
-                request: Request<v1::ConfigureRegistryRequest>,
-            ) -> RpcResult<v1::RegistryItem> {
-                let mask = UpdateMask(request.message.update_mask.clone());
-                self.execute(request, mask).await
-            }
 
             $(async fn $question(self: Arc<Self>, request: Request<v1::$query>) -> RpcResult<v1::RegistryItems> {
                 self.query(request).await

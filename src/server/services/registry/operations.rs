@@ -2,10 +2,7 @@
 
 use meshstore_api::{
     Error, Result,
-    model::{
-        registry::{Command, Defaults, Items, Question, Repository},
-        update_mask::UpdateMask,
-    },
+    model::registry::{Command, Defaults, Items, Question, Repository},
 };
 use meshstore_core::View;
 use meshstore_domain::{
@@ -26,16 +23,10 @@ use crate::execution::{
 /// The decision on a change: what to write, and the result as JSON.
 type Decided = Result<(Option<Write>, String)>;
 
-/// Executes a command. Returns the revision and the result as JSON. The mask says which settings [`Command::Configure`] changes.
+/// Executes a command. Returns the revision and the result as JSON.
 ///
 /// Errors: those of the layer and of a write.
-pub async fn execute<C: Core>(
-    core: &C,
-    caller: Caller,
-    stamp: &Stamp,
-    command: &Command,
-    mask: &UpdateMask,
-) -> Result<(u64, String)> {
+pub async fn execute<C: Core>(core: &C, caller: Caller, stamp: &Stamp, command: &Command) -> Result<(u64, String)> {
     prepare(core, &caller).await?;
     let contract = match command {
         Command::Push { contract, .. } => Some(Odcs::parse(contract)?),
@@ -57,8 +48,8 @@ pub async fn execute<C: Core>(
             }
             Command::Act { repository, id, action } => entry::apply_action(view, stamp, *repository, id, action),
             Command::Delete { repository, id } => Ok((Some(entry::delete_item(view, *repository, id)?), "null".into())),
-            Command::Configure(settings) => {
-                let (write, settings) = contract::edit_settings(view, settings, mask)?;
+            Command::Configure(change) => {
+                let (write, settings) = contract::edit_settings(view, change)?;
                 Ok((write, written(&settings)?))
             }
             Command::Rebuild | Command::SetDefaults(_) => {

@@ -10,20 +10,16 @@
 
 use std::env;
 
-use meshstore::{
-    Client,
-    client::{
-        Delivery,
-        run::{EngineOptions, HandlerError, Service},
-    },
+use meshstore::client::{
+    Builder, Delivery,
+    run::{EngineOptions, HandlerError, Service},
 };
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), HandlerError> {
     let arguments: Vec<String> = env::args().skip(1).collect();
     let [mesh, name] = arguments.as_slice() else { return Err("usage: mesh_engine MESH NODE".into()) };
-    let endpoints = env::var("MESHSTORE_ENDPOINTS").unwrap_or_else(|_| "127.0.0.1:7401".into());
-    let client = Client::builder().endpoints(endpoints.split(',')).connect_lazy()?;
+    let client = Builder::from_env()?.connect_lazy()?;
 
     let engine = client.engine(mesh, name).runner(EngineOptions::default())?;
     engine.advertise(Service::new("greeter"))?;

@@ -25,9 +25,8 @@ use argon2::{Argon2, PasswordHash, password_hash::PasswordHasher};
 use meshstore::{
     Client,
     backends::Loopback,
-    client::{Isolation, Permission, TypedDocuments},
+    client::{Isolation, MigrationState, NewMigration, Permission, TypedDocuments},
 };
-use meshstore_api::model::migration::{MigrationState, NewMigration};
 use serde_json::json;
 use types::{Data, Sessions, SessionsDevice, Users, UsersRole};
 

@@ -20,7 +20,7 @@ use std::{
 use indicatif::{ProgressBar, ProgressStyle};
 use meshstore::{
     Client,
-    client::{mailbox::Mail, presence::Paths},
+    client::{Builder, mailbox::Mail, presence::Paths},
 };
 use serde::Deserialize;
 use tokio::time::{Instant, sleep, timeout};
@@ -83,8 +83,7 @@ impl Network {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Outcome<()> {
-    let endpoints = env::var("MESHSTORE_ENDPOINTS").unwrap_or_else(|_| "127.0.0.1:7401".into());
-    let client = Client::connect(endpoints.split(',')).await?;
+    let client = Builder::from_env()?.connect().await?;
     let arguments: Vec<String> = env::args().skip(1).collect();
     let file = match arguments.as_slice() {
         [flag, name] if flag == "--engine" => return Ok(engine::run(client, name).await?),

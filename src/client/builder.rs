@@ -153,14 +153,14 @@ impl Builder {
 
     /// Replaces TCP with a custom connector, for simulations: usually `|endpoint|
     /// endpoint.connect_with_connector_lazy(connector.clone())`.
-    #[doc(hidden)]
+    #[doc(hidden)] // For the simulation.
     pub fn connector(mut self, connect: impl Fn(transport::Endpoint) -> Channel + Send + Sync + 'static) -> Self {
         self.connect = Arc::new(connect);
         self
     }
 
     /// Replaces the clock used for lease expiry, for simulations. `now` returns the time since a fixed moment.
-    #[doc(hidden)]
+    #[doc(hidden)] // For the simulation.
     pub fn clock(mut self, now: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
         self.clock = Arc::new(now);
         self
@@ -178,13 +178,13 @@ impl Builder {
             let reason = match timeout_at(deadline, discover_members(&client, client.shared.endpoints.all())).await {
                 Ok(Ok(())) => return Ok(client),
                 Ok(Err(error)) if !error.is_retryable() => return Err(error),
+                Ok(Err(Error::Unavailable { reason, .. })) => reason,
                 Ok(Err(error)) => error.to_string(),
                 Err(_) => "no answer".into(),
             };
             failures += 1;
             let retry_at = Instant::now() + client.shared.jitter.backoff(failures);
             if retry_at >= deadline {
-                let reason = reason.trim_start_matches("unavailable: ");
                 return Err(Error::unavailable(Cause::Unreachable, format!("no endpoint can be reached: {reason}")));
             }
             tokio::time::sleep_until(retry_at).await;
@@ -258,7 +258,6 @@ pub(crate) async fn discover_members(client: &Client, endpoints: Vec<Arc<Endpoin
     while let Some(joined) = requests.join_next().await {
         match joined {
             Ok((endpoint, Ok(status))) => {
-                let status = crate::Status::from(status);
                 any_responded = true;
                 client.shared.endpoints.update_from_status(&endpoint, &status);
                 if status.leader_id != 0 {

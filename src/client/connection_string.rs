@@ -1,9 +1,4 @@
 //! Connection strings: a client's settings in one line, for an environment variable or a configuration file.
-//!
-//! `meshstore://HOST[:PORT][,HOST[:PORT]...][/][?PARAMETER=VALUE[&...]]`; without a port, [`PORT`] is used. Parameters: `read`
-//! (`linearizable`, `stale`, `at_least`), `max_age` (with `read=stale`), `revision` (with `read=at_least`), `deadline`,
-//! `session_ttl`, `connections`, and `exactly_once`, `streaming` (`true`, `false`). Times are written like
-//! `500ms`, `5s`, `2m`, `1h`. Parameters that are unknown, given twice or contradict each other are refused.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -16,11 +11,19 @@ pub const SCHEME: &str = "meshstore://";
 /// The port on which nodes listen for clients by default.
 pub const PORT: u16 = 7401;
 
+/// The addresses of a local cluster, for users who name none.
+pub const DEFAULT_ENDPOINTS: &str = "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403";
+
 /// The default for `max_age`.
 const DEFAULT_MAX_AGE: Duration = Duration::from_secs(5);
 
 impl Builder {
     /// Parses a connection string, such as `meshstore://10.0.0.1,10.0.0.2:7402/?read=stale&max_age=5s`.
+    ///
+    /// The form is `meshstore://HOST[:PORT][,HOST[:PORT]...][/][?PARAMETER=VALUE[&...]]`, and the default port 7401. Parameters:
+    /// `read` (`linearizable`, `stale`, `at_least`), `max_age` (with `read=stale`), `revision` (with `read=at_least`), `deadline`,
+    /// `session_ttl`, `connections`, and `exactly_once`, `streaming` (`true`, `false`). Times are written like `500ms`, `5s`,
+    /// `2m`, `1h`. Parameters that are unknown, given twice or contradict each other are refused.
     ///
     /// ```
     /// use meshstore::client::Builder;
@@ -65,6 +68,16 @@ impl Builder {
         match parameters.0.pop_first() {
             None => Ok(builder),
             Some((name, _)) => Err(unknown_parameter(name)),
+        }
+    }
+
+    /// Parses a list of endpoints with commas between them, or a [connection string](Self::parse).
+    ///
+    /// Errors: as for [`parse`](Self::parse).
+    pub fn parse_endpoints(text: &str) -> Result<Self> {
+        match text.starts_with(SCHEME) {
+            true => Self::parse(text),
+            false => Ok(Self::default().endpoints(text.split(',').map(str::trim))),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The Rust client.
 //!
-//! The documentation for users is that of `meshstore::client`, in `src/exports/client.rs`.
+//! The documentation for users is that of `meshstore::client`, in `src/lib.rs`.
 //!
 //! | for | start with | source |
 //! |---|---|---|
@@ -32,6 +32,7 @@ mod cleanups;
 mod coordination;
 mod credentials;
 mod documents;
+mod environment;
 mod history;
 mod json;
 mod kv;
@@ -66,6 +67,7 @@ pub use meshstore_api::{
         duplicate::Duplicate,
         filter::{Comparison, Filter, Operator},
         history::{HistoryLimits, HistoryStatus, HistoryTarget, PastChange},
+        identity::WhoAmI,
         insight::{
             Archive, CollectionSize, DocumentRetention, IndexUse, PastSize, Queries, RetentionStatus, Shape, ShapeUse,
             Times,
@@ -80,6 +82,7 @@ pub use meshstore_api::{
             Change, Condition, Extent, LargeContent, Listed, Message, MessageFilter, Page, PageRequest, RecordId,
             Retention, Stored, Transaction,
         },
+        migration::{Migration, MigrationState, NewMigration, Planned, Steer},
         policy::{EffectiveRule, Granted, PolicyExplanation, PolicyGrant, Quota, Resource, Role, Rule, Surface},
         principal::Principal,
         query::{Access, Explanation, Found, Index, SortField},
@@ -249,9 +252,8 @@ impl Client {
     ///
     /// Errors: `InvalidArgument` if there are no changes or too many, or two changes of the same record.
     pub async fn commit(&self, transaction: Transaction) -> Result<Transacted> {
-        let v1::TransactResponse { revision, leader_id, succeeded } = self
-            .execute(meshstore_api::proto::v1::TransactRequest::from(v1::TransactRequest::from(transaction)))
-            .await?;
+        let v1::TransactResponse { revision, leader_id, succeeded } =
+            self.execute(v1::TransactRequest::from(transaction)).await?;
         Ok(Transacted { revision, leader_id, succeeded })
     }
 

@@ -31,12 +31,6 @@ where
     Ok(page)
 }
 
-/// Converts the items of a page.
-pub(crate) fn map<T, U>(page: Page<T>, convert: impl FnMut(T) -> U) -> Page<U> {
-    let Page { items, next_cursor, revision } = page;
-    Page { items: items.into_iter().map(convert).collect(), next_cursor, revision }
-}
-
 /// Reads up to `max_items` items after `cursor`, at one revision. Only a list that is read from its start (an empty cursor) is
 /// restarted after `ViewTooOld`, since a cursor belongs to its revision.
 pub(crate) async fn collect<T, F>(

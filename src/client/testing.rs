@@ -1,6 +1,6 @@
 //! A cluster of real nodes for your tests, with faults: a fixture around `meshstore dev`.
 //!
-//! The documentation for users is that of `meshstore::testing`, in `src/exports/testing.rs`.
+//! The documentation for users is that of `meshstore::testing`, in `src/lib.rs`.
 
 use std::{
     env,

@@ -1,9 +1,6 @@
 //! The contract registry over a store in this process.
 
-use meshstore_api::{
-    Result,
-    model::{ReadMode, update_mask::UpdateMask},
-};
+use meshstore_api::{Result, model::ReadMode};
 use meshstore_client::{
     repositories::{Calls, Command, Items, Question},
     storage::async_trait,
@@ -32,7 +29,7 @@ impl<B: Backend> Calls for Store<B> {
             audit_entry: None,
             permit: None,
         };
-        Ok(operations::execute(self.core(), caller, &stamp, &command, &UpdateMask::ALL).await?.1)
+        Ok(operations::execute(self.core(), caller, &stamp, &command).await?.1)
     }
 
     async fn ask(&self, question: Question) -> Result<Items> {

@@ -6,8 +6,8 @@ use futures_util::poll;
 use meshstore::{
     Client, Error,
     client::{
-        Delivery, Mailbox,
-        mailbox::{Claim, Consumer, Mail, MailboxSettings},
+        Delivery,
+        mailbox::{Claim, Consumer, Mail, Mailbox, MailboxSettings},
     },
 };
 use meshstore_test_support::{nodes::Nodes, processes::until, simulated};

@@ -1,13 +1,15 @@
-//! Mailboxes on clusters of their own: messages from before the first use of queues, grants, engines, and the storage of publications.
+//! Mailboxes on clusters of their own: the order of stored messages, grants, engines, and the storage of publications.
 
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use meshstore::{
     Client, Error,
-    client::{Change, Delivery, Message, MessageFilter, Target, Transaction, mailbox::{Mail, MailboxSettings}},
+    client::{
+        Change, Delivery, Message, MessageFilter, Target, Transaction,
+        mailbox::{Mail, MailboxSettings},
+    },
 };
-use meshstore_api::model::features;
 use meshstore_test_support::{nodes::Nodes, simulated};
 
 use super::harness::with_nodes;
@@ -17,7 +19,7 @@ fn message(id: impl Into<String>, from: &str, to: &str) -> Message {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_from_before_the_first_use_of_queues_are_delivered_in_order() {
+async fn stored_messages_are_delivered_in_the_order_of_their_transactions() {
     const TRANSACTIONS: usize = 30;
     const EACH: usize = 100;
     with_nodes(Nodes::start(1, "sled").await, async |client: Client| {
@@ -29,27 +31,10 @@ async fn messages_from_before_the_first_use_of_queues_are_delivered_in_order() {
             expected.extend(ids);
         }
         client.messages().store(message("other", "a", "c")).await.unwrap();
-        let depths = async || -> Vec<(String, u64)> {
-            let all = client.mailboxes().list_all("").await.unwrap();
-            all.into_iter().map(|status| (status.mailbox, status.ready)).collect()
-        };
-        let before = depths().await;
-        assert_eq!(before, [("b".into(), expected.len() as u64), ("c".into(), 1)]);
-        assert_eq!(client.mailboxes().totals().await, Ok(None));
-        assert!(
-            client.cluster().status(false).await.unwrap().feature_level < features::ENGINES,
-            "a downgrade is possible"
-        );
+        let statuses = client.mailboxes().list_all("").await.unwrap();
+        let depths: Vec<_> = statuses.iter().map(|status| (status.mailbox.as_str(), status.ready)).collect();
+        assert_eq!(depths, [("b", expected.len() as u64), ("c", 1)]);
 
-        // Stores messages while the backfill runs, on both sides of its position.
-        let writer = async {
-            for number in 0..50 {
-                client.messages().store(message(format!("{number:02}"), "a", "late")).await.unwrap();
-            }
-        };
-        let first_use = async { client.mailbox("none").receive(1, Duration::ZERO).await.unwrap() };
-        assert!(tokio::join!(writer, first_use).1.is_empty());
-        assert_eq!(depths().await, [before, vec![("late".into(), 50)]].concat());
         let mut delivered = Vec::new();
         while delivered.len() < expected.len() {
             let batch = client.mailbox("b").receive(1_000, Duration::ZERO).await.unwrap();

@@ -5,8 +5,7 @@ use std::time::Duration;
 use meshstore::{
     Client, Error,
     client::{
-        Mailbox,
-        mailbox::Mail,
+        mailbox::{Mail, Mailbox},
         presence::Link,
         topology::{JoinPolicy, MeshChange, NodeChange, NodeSpec, Spec},
     },

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meshstore::{
-    Client, Error,
+    Cause, Client, Error,
     client::{
         AuditFilter, Declaration, Granted, Isolation, Keys, Permission, Principal, Quota, ReadMode, Role, Set, Target,
         Transaction, Value, Watch,
@@ -479,7 +479,7 @@ async fn quotas_limit_the_calls_and_the_data_of_a_service() {
         collection.insert(&json!({"_id": "1"})).await.unwrap();
     }
     let full = |result: Result<String, Error>| match result {
-        Err(Error::ResourceExhausted { reason, .. }) => reason,
+        Err(Error::ResourceExhausted { cause: Cause::Quota, reason, .. }) => reason,
         other => panic!("not full: {other:?}"),
     };
     let message = full(bills.insert_many([json!({}), json!({})]).await.map(|ids| ids.concat()));
@@ -502,12 +502,12 @@ async fn quotas_limit_the_calls_and_the_data_of_a_service() {
     let hasty = billing.clone().with_deadline(Duration::from_millis(500)).broker("").collection("bills");
     let mut refused = None;
     for _ in 0..1_000 {
-        if let Err(Error::ResourceExhausted { reason, .. }) = hasty.get("1").await {
-            refused = Some(reason);
+        if let Err(Error::ResourceExhausted { cause, .. }) = hasty.get("1").await {
+            refused = Some(cause);
             break;
         }
     }
-    assert!(refused.unwrap().contains("service/billing may make at most 1 requests per second"));
+    assert_eq!(refused, Some(Cause::Quota));
     assert!(bills.get("1").await.is_ok());
     admin.policy().delete_quota("service/billing").await.unwrap();
     assert_eq!(admin.policy().quotas().await.unwrap().len(), 1);

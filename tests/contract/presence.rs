@@ -5,8 +5,8 @@ use std::time::Duration;
 use meshstore::{
     Client, Error, Result,
     client::{
-        Change, Presence, Transaction,
-        presence::{Link, PathOptions},
+        Change, Transaction,
+        presence::{Link, PathOptions, Presence},
         topology::{JoinPolicy, MeshChange, NodeChange, NodeSpec, RouteChange, RouteSpec, Spec},
     },
 };

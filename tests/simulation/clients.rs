@@ -9,10 +9,7 @@ use std::{
 };
 
 use futures_util::future::LocalBoxFuture;
-use meshstore::{
-    Client,
-    client::{MemberStatus, Status},
-};
+use meshstore::{Client, client::Status, proto::v1::MemberStatus};
 use meshstore_check::workloads::{Stage, Worker, Workload};
 use meshstore_test_support::simulated;
 use rand::{SeedableRng, rngs::StdRng};

@@ -1,8 +1,8 @@
 //! The shared vocabulary of client, core, layers and services: plain data.
 //!
 //! * Nothing here does I/O, or uses tokio or tonic.
-//! * Types that are part of log entries or files are frozen: their fields do not change, and enums get new variants only through a
-//!   successor. `keyspace.rs` has the key schema on one page.
+//! * Types that are part of log entries or files are frozen: their fields do not change, and enums get new variants only at the end,
+//!   behind a feature level. `keyspace.rs` has the key schema on one page.
 //! * Byte strings of a log entry or a stored record are decoded without copying (`zero_copy.rs`). So a value is copied only once
 //!   between the log and the memtable. Whatever outlives its log entry must copy the keys that it keeps (`detached`), since
 //!   they would keep the whole entry in memory.

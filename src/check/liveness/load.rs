@@ -132,7 +132,8 @@ impl<'a> Writer<'a> {
         let revision = deleted.header.map_or(0, |header| header.revision);
         let compact = async || match self.attempt(path::COMPACT, CompactionRequest { revision, physical: false }).await
         {
-            Err(status) if status.message().contains("has been compacted") => Ok(()),
+            // The revision is not in the future, so an earlier attempt has compacted it.
+            Err(status) if status.code() == tonic::Code::OutOfRange => Ok(()),
             outcome => outcome,
         };
         retry("a compaction of the history has not committed", self.limit, compact).await

@@ -286,7 +286,7 @@ async fn explain(client: &Client, principal: &Principal, needed: &Rule) -> Resul
     let mut response = v1::ExplainPolicyResponse::decode(response)
         .map_err(|error| Failure::Failed(format!("the node's response cannot be read: {error}")))?;
     let by_groups = std::mem::take(&mut response.by_groups);
-    let PolicyExplanation { allowed, held } = v1::ExplainPolicyResponse::from(response).try_into()?;
+    let PolicyExplanation { allowed, held } = response.try_into()?;
     Ok(Explanation { allowed, held, by_groups })
 }
 

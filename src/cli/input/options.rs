@@ -12,7 +12,7 @@ use meshstore_api::model::{millis, principal::LOGIN_TOKEN_PREFIX, text_file};
 use meshstore_client::{
     Builder, Client, CredentialSource, Fence, ReadMode, Tls,
     connection_string::{
-        SCHEME, {self},
+        DEFAULT_ENDPOINTS, {self},
     },
 };
 use meshstore_platform::{Clock, clock::RealClock};
@@ -24,9 +24,6 @@ use crate::{failure::Failure, output::lists::TableFormat, session::Session};
 /// The environment variable with the token itself, for setups without a token file. There is no flag for it, because
 /// every user of the machine can read a command line.
 const TOKEN: &str = "MESHSTORE_TOKEN";
-
-/// The default of `--endpoints`.
-pub(crate) const DEFAULT_ENDPOINTS: &str = "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403";
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Options {
@@ -105,11 +102,8 @@ pub(crate) struct TransactionArgs {
 impl Options {
     /// A client for the cluster and the identity that the flags name.
     pub(crate) fn client(&self) -> Result<Builder, Failure> {
-        let mut builder = match self.endpoints.first() {
-            // clap has split the connection string at its commas.
-            Some(first) if first.starts_with(SCHEME) => Builder::parse(&self.endpoints.join(","))?,
-            _ => Client::builder().endpoints(self.endpoints.iter().map(|endpoint| endpoint.trim())),
-        };
+        // clap has split a connection string at its commas, too.
+        let mut builder = Builder::parse_endpoints(&self.endpoints.join(","))?;
         // Flags override the connection string.
         if let Some(timeout) = self.timeout {
             builder = builder.deadline(timeout);

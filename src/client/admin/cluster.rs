@@ -41,14 +41,13 @@ impl Cluster {
     ///
     /// Errors: as for [any call](crate::Client#errors).
     pub async fn status(&self, with_hash: bool) -> Result<Status> {
-        self.client.call(Preference::Leader, v1::StatusRequest { with_hash }).await.map(Status::from)
+        self.client.call(Preference::Leader, v1::StatusRequest { with_hash }).await
     }
 
     /// The status of each endpoint, in order of their addresses. Queries the configured endpoints and those of all
     /// members. A node that does not respond in time is listed with the error.
     pub async fn status_of_all(&self, with_hash: bool) -> Vec<(String, Result<Status>)> {
-        let responses = latest_status_of_all(self, with_hash).await;
-        responses.into_iter().map(|(address, status)| (address, status.map(Status::from))).collect()
+        latest_status_of_all(self, with_hash).await
     }
 
     /// The members, and what the leader knows about them: which of them lag, which are unreachable, and which were removed.

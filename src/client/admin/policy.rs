@@ -125,7 +125,7 @@ impl Policy {
         let principal = principal.to_string();
         let needed = needed.to_string();
         let response = self.0.read(v1::ExplainPolicyRequest { read: None, principal, needed }).await?;
-        v1::ExplainPolicyResponse::from(response).try_into()
+        response.try_into()
     }
 
     /// This client's principal, how it was authenticated, and its rules. It needs no permission.

@@ -1,6 +1,4 @@
 //! Bulk inserts, updates and deletions, in batches: one transaction for each, since a single transaction is limited in size.
-//!
-//! The documentation for users is that of `meshstore::client::batches`, in `src/exports/client.rs`.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -58,6 +56,11 @@ impl fmt::Display for BatchError {
 }
 
 /// A selection of documents to be changed or deleted in batches; see [`Documents::in_batches`].
+///
+/// Each batch is one transaction, and covers the next range of ids, which never change. So each document is changed once,
+/// whatever is written in the meantime, and whichever calls are repeated. **The operation as a whole is not a
+/// transaction**: others can see it half done, and it stays half done if it fails. The error then says how far it got,
+/// and the work can be continued from there.
 #[derive(Clone, Debug)]
 #[must_use = "nothing happens until `update` or `delete` is called"]
 pub struct InBatches {

@@ -326,7 +326,7 @@ impl Documents {
     /// demand.
     pub async fn modify(&self, modification: Modification) -> Result<Modified> {
         let (service, collection) = self.names();
-        let request = v1::UpdateRequest::from(v1::UpdateRequest::new(service, collection, modification));
+        let request = v1::UpdateRequest::new(service, collection, modification);
         let response = self.client().execute(request).await?;
         let v1::UpdateResponse { matched, modified, upserted_id, .. } = response;
         Ok(Modified { matched, modified, upserted_id })

@@ -2,7 +2,7 @@
 
 use meshstore_api::{
     Result,
-    model::consensus_log::{EntryId, LogEntry, StoredEntry},
+    model::consensus_log::{LogEntry, StoredEntry},
     proto::v1,
 };
 pub use meshstore_api::{

@@ -10,8 +10,7 @@ pub use meshstore_api::model::topology::{
 
 use meshstore_api::{
     Result,
-    model::health::MeshHealth,
-    model::millis,
+    model::{health::MeshHealth, millis},
     proto::{
         convert::expected,
         topology::{edits, mesh_fields, page, spec_message, stored_mesh, stored_node, stored_region, stored_route},

@@ -1,7 +1,7 @@
 //! The contract registry as repositories: contracts, the catalog of their schemas, validations, runs, issues, comments and
 //! approvals.
 //!
-//! The documentation for users is that of `meshstore::registry`, in `src/exports/registry.rs`.
+//! The documentation for users is that of `meshstore::registry`, in `src/lib.rs`.
 
 mod calls;
 mod contracts;

@@ -1,6 +1,6 @@
 //! The storage contract as a Rust trait: one interface for all backends.
 //!
-//! The documentation for users is that of `meshstore::contract`, in `src/exports/contract.rs`.
+//! The documentation for users is that of `meshstore::contract`, in `src/lib.rs`.
 //! The tests in `tests/contract/storage` check the promises of the trait on every backend.
 
 mod options;

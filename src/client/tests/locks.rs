@@ -59,7 +59,7 @@ async fn an_unresponsive_store_is_not_mistaken_for_another_holder() {
     network.script(1, [Action::Hang]);
     let error = client.lock("name").acquire(Duration::from_millis(50)).await.unwrap_err();
     assert!(matches!(error, Error::DeadlineExceeded { may_have_applied: false, .. }), "{error}");
-    assert!(error.to_string().contains("has not granted a lease"), "{error}");
+    assert_ne!(error.cause(), meshstore_api::error::Cause::LockHeld);
 }
 
 #[tokio::test(start_paused = true)]

@@ -42,16 +42,14 @@ macro_rules! mailbox {
     ($($other:ident($request:ident) -> $response:ident;)*) => {
         #[tonic::async_trait]
         impl Mailbox for Node {
-
             async fn receive(&self, request: Request<v1::ReceiveRequest>) -> Result<Response<v1::ReceiveResponse>, Status> {
                 let revision = self.run_script("receive", request.metadata(), None).await?;
                 Ok(Response::new(v1::ReceiveResponse { revision, leader_id: self.id, deliveries: Vec::new() }))
             }
 
-
             async fn release(&self, request: Request<v1::ReleaseClaimsRequest>) -> Result<Response<v1::WriteResponse>, Status> {
                 let revision = self.run_script("release", request.metadata(), None).await?;
-Ok(Response::new(v1::WriteResponse { revision, leader_id: self.id }))
+                Ok(Response::new(v1::WriteResponse { revision, leader_id: self.id }))
             }
 
             $(async fn $other(&self, _: Request<v1::$request>) -> Result<Response<v1::$response>, Status> {
@@ -62,6 +60,8 @@ Ok(Response::new(v1::WriteResponse { revision, leader_id: self.id }))
 }
 
 mailbox! {
+    send(SendRequest) -> SendResponse;
+    commit(CommitMailRequest) -> CommitMailResponse;
     ack(AckRequest) -> AckResponse;
     nack(NackRequest) -> WriteResponse;
     extend(ExtendRequest) -> WriteResponse;

@@ -1,6 +1,6 @@
 //! Transactions that read before they write. There are two kinds: optimistic and interactive.
 //!
-//! The documentation for users is that of `meshstore::client::transaction`, in `src/exports/client.rs`.
+//! The documentation for users is that of `meshstore::client::transaction`, in `src/lib.rs`.
 
 mod failed_writes;
 mod interactive;

@@ -17,9 +17,7 @@ use std::{error::Error as _, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use meshstore_api::{
-    Error, Result,
-    error::Cause,
-    limits,
+    Error, Result, limits,
     model::{isolation::TRANSACTION, millis, session::Attempt, trace::TraceParent},
     proto::{
         error_from_status,

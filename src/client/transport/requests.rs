@@ -47,7 +47,7 @@ impl Client {
     }
 
     /// A channel to a node, and a request with the current credentials, for the services that this client does not know.
-    #[doc(hidden)]
+    #[doc(hidden)] // For the CLI.
     pub fn prepare_call<T>(&self, message: T) -> Result<(Channel, Request<T>)> {
         let preference = self.pin.clone().map_or(Preference::Leader, Preference::Only);
         let connection = self.shared.endpoints.choose(&preference, &FailedAttempts::default())?.pool.connection()?;

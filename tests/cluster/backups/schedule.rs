@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf};
 
-use meshstore::client::ScheduledBackups;
+use meshstore::proto::v1::ScheduledBackups;
 use meshstore_test_support::processes::{Cluster, EAGER, Settings, json, run, text, until};
 
 use super::restore::key;

@@ -2,7 +2,7 @@
 
 use std::{io, process::Stdio};
 
-use meshstore::client::{Mailbox, mailbox::Mail};
+use meshstore::client::mailbox::{Mail, Mailbox};
 use meshstore_test_support::processes::{Cluster, Settings, binary, until};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};

@@ -8,9 +8,9 @@ use std::{
 use meshstore::{
     Client, Error,
     client::{
-        Presence, ReadMode, Target,
+        ReadMode, Target,
         mailbox::Mail,
-        presence::Link,
+        presence::{Link, Presence},
         run::EngineOptions,
         topology::{JoinPolicy, MeshChange, NodeChange, NodeSpec, RouteChange, RouteSpec, Spec},
     },

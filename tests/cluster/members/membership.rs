@@ -10,8 +10,7 @@ use std::{
 
 use meshstore::{
     Client, Error,
-    client::MemberStatus,
-    proto::v1::{IdentifyRequest, JoinRequest, peer_client::PeerClient},
+    proto::v1::{IdentifyRequest, JoinRequest, MemberStatus, peer_client::PeerClient},
 };
 use meshstore_raft::network::identity::{Identity, from_hex, hex};
 use meshstore_test_support::{

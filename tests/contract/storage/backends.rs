@@ -3,10 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use meshstore::{
-    Client, Error, Storage,
+    Cause, Client, Error, Storage,
     backends::{Embedded, Memory},
-    client::Version,
-    contract::{CreateNamespaceOptions, ListOptions, NamespaceSettings, Remote, SetEntry, Value},
+    client::Value,
+    contract::{CreateNamespaceOptions, ListOptions, NamespaceSettings, Remote, SetEntry, Version},
 };
 use meshstore_api::model::Principal;
 use meshstore_platform::config::{Config, Flags};
@@ -190,7 +190,7 @@ async fn the_capacity_of_a_memory_store_counts_the_values_of_all_namespaces() {
     for namespace in ["a", "b", "b"] {
         set(namespace).await.unwrap();
     }
-    assert!(matches!(set("c").await, Err(Error::ResourceExhausted { .. })));
+    assert_eq!(set("c").await.unwrap_err().cause(), Cause::Quota);
     storage.delete("k", "a".into()).await.unwrap();
     set("c").await.unwrap();
 }

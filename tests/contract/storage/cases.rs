@@ -3,11 +3,12 @@
 use std::{collections::BTreeSet, fmt::Debug};
 
 use meshstore::{
-    Error, Result,
+    Cause, Error, Result,
     client::{
         Condition, DeleteResult, Deletion, Entry, KeyFilter, NamespaceChange, NamespaceSettings, PageRequest, Set,
-        Value, Version,
+        Value,
     },
+    contract::Version,
 };
 use meshstore_api::limits;
 use tokio::task::JoinSet;
@@ -47,11 +48,9 @@ pub(super) fn refused<T: Debug>(result: Result<T>) -> String {
     }
 }
 
-fn full<T: Debug>(result: Result<T>) -> String {
-    match result {
-        Err(Error::ResourceExhausted { reason, .. }) => reason,
-        other => panic!("not full: {other:?}"),
-    }
+#[track_caller]
+fn assert_full<T: Debug>(result: Result<T>) {
+    assert_eq!(result.unwrap_err().cause(), Cause::Quota);
 }
 
 async fn keys(kv: &Kv, pattern: &str) -> Vec<String> {
@@ -444,17 +443,15 @@ pub async fn a_full_namespace_refuses_more_data(storage: &Through) {
     let settings = NamespaceSettings { max_entries: 3, ..NamespaceSettings::default() };
     namespaces.create(&name, "", settings).await.unwrap();
     kv.set_many(["a", "b", "c"].map(|key| Set::new(key, json("1"))).to_vec()).await.unwrap();
-    let reason = full(kv.set(Set::new("d", json("1"))).await);
-    assert!(reason.contains("storage capacity exceeded") && reason.contains("at most 3 values"), "{reason}");
-    full(kv.set_many(vec![Set::new("a", json("2")), Set::new("d", json("1"))]).await);
+    assert_full(kv.set(Set::new("d", json("1"))).await);
+    assert_full(kv.set_many(vec![Set::new("a", json("2")), Set::new("d", json("1"))]).await);
     assert_eq!(kv.get("a").await.unwrap().value, json("1"), "all or none");
     kv.set(Set::new("a", json("2"))).await.unwrap();
     assert!(kv.delete("b").await.unwrap());
     kv.set(Set::new("d", json("1"))).await.unwrap();
     let more = NamespaceChange { max_entries: Some(0), max_bytes: Some(1_000), ..NamespaceChange::default() };
     namespaces.modify(&name, more).await.unwrap();
-    let reason = full(kv.set(Set::new("large", Value::Bytes(vec![0; 1_000].into()))).await);
-    assert!(reason.contains("at most 1000 bytes"), "{reason}");
+    assert_full(kv.set(Set::new("large", Value::Bytes(vec![0; 1_000].into()))).await);
     kv.set(Set::new("e", json("1"))).await.unwrap();
 }
 

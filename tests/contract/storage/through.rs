@@ -6,12 +6,12 @@ use meshstore::{
     Result, Storage,
     client::{
         Condition, DeleteResult, Deletion, Entry, KeyFilter, Metadata, Namespace, NamespaceChange, NamespaceSettings,
-        Page, PageRequest, Saved, Set, SetResult, StorageStatus, Value, Version,
+        Page, PageRequest, Saved, Set, SetResult, StorageStatus, Value,
     },
     contract::{
         ClearOptions, CreateNamespaceOptions, DeleteManyOptions, DeleteNamespaceOptions, DeleteOptions, Expiring,
         GetOptions, IncrementOptions, ListOptions, RestoreOptions, SetEntry, SetManyOptions, SetMetadataOptions,
-        SetOptions,
+        SetOptions, Version,
     },
 };
 use serde::Serialize;

@@ -10,7 +10,10 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use meshstore::{
     Client,
-    client::mailbox::{Delivery, Mail, Mailbox},
+    client::{
+        Delivery,
+        mailbox::{Mail, Mailbox},
+    },
 };
 use meshstore_api::limits::CLAIM_MAX_MS;
 use rand::Rng;

@@ -20,8 +20,8 @@ use futures_util::{TryStreamExt, future::try_join_all, stream};
 use meshstore::{
     Client as Store,
     client::{
-        Declaration, Delivery, Documents, Filter, IndexSpec, Mailbox, Operator, Set, SortField, Tls, Transacted, Value,
-        mailbox,
+        Declaration, Delivery, Documents, Filter, IndexSpec, Operator, Set, SortField, Tls, Transacted, Value,
+        mailbox::{self, Mailbox},
     },
     contract::{
         Remote,

@@ -7,8 +7,6 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, Result};
-
 /// A mesh.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Mesh {
@@ -97,7 +95,7 @@ pub struct Route {
     pub status: Status,
 }
 
-/// An item of the topology. Frozen: new variants go into a successor.
+/// An item of the topology. Frozen: new variants go at the end, behind a feature level.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Item {
     /// A mesh.
@@ -186,7 +184,7 @@ impl Edit {
     }
 }
 
-/// The kind of a change of the topology. Frozen: new variants go into a successor.
+/// The kind of a change of the topology. Frozen: new variants go at the end, behind a feature level.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cause {
     /// Single items were changed.
@@ -430,7 +428,7 @@ pub struct RouteSpec {
 /// Defines the statuses and their names. The order of the variants never changes.
 macro_rules! statuses {
     ($($variant:ident $name:literal,)*) => {
-        /// The status of a mesh, node, route or region. Frozen: new variants go into a successor.
+        /// The status of a mesh, node, route or region. Frozen: new variants go at the end, behind a feature level.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
         #[allow(missing_docs, reason = "the names say it")]
         pub enum Status {

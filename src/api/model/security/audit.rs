@@ -130,7 +130,7 @@ const fn bytes_equal(left: &[u8], right: &[u8]) -> bool {
     }
 }
 
-/// The result of an operation. Frozen: new variants go into a successor.
+/// The result of an operation. Frozen: new variants go at the end, behind a feature level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// It succeeded.

@@ -11,8 +11,7 @@ use crate::{
     Error, Result,
     model::{
         json::parsed,
-        registry::Settings,
-        registry::{Command, Defaults, Items, Part, Question, Repository},
+        registry::{Command, Defaults, Items, Part, Question, Repository, Settings},
         update_mask::{Maskable, UpdateMask},
     },
 };
@@ -27,7 +26,7 @@ fn repository(name: &str) -> Result<Repository> {
 }
 
 /// Parses settings, or a single member `defaults` with the defaults for contracts.
-fn configure(json: &str, update_mask: &[String]) -> Result<Command> {
+fn configure(json: &str, mask: &UpdateMask) -> Result<Command> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct DefaultsOnly {
@@ -35,7 +34,7 @@ fn configure(json: &str, update_mask: &[String]) -> Result<Command> {
     }
     let members: Map<String, Value> = parsed("settings_json", json)?;
     match members.contains_key("defaults") {
-        true if !update_mask.is_empty() => Err(Error::invalid("update_mask", "", "must be empty with defaults")),
+        true if *mask != UpdateMask::ALL => Err(Error::invalid("update_mask", "", "must be empty with defaults")),
         true => parsed("settings_json", json).map(|DefaultsOnly { defaults }| Command::SetDefaults(defaults)),
         false => parsed::<Settings>("settings_json", json)?.masked(mask).map(Command::Configure),
     }

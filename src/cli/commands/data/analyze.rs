@@ -29,8 +29,7 @@ enum Format {
 #[command(after_help = "\
             Each node keeps statistics of its queries since it started. Queries that differ only in their values \
             have the same shape and are counted together. Shapes that took the most time in total come first.\n\n\
-            The growth of collections is recorded daily. The first \
-            migration or `data retention set` raises the cluster to that level.\n\n\
+            The growth of collections is recorded daily.\n\n\
             Examples:\n  \
             meshstore data analyze\n  \
             meshstore data analyze --service shop --output json")]

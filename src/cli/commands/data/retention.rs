@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use meshstore_api::model::millis;
-use meshstore_client::{DocumentRetentionChange, Documents, RetentionStatus, Written};
+use meshstore_client::{DocumentRetention, DocumentRetentionChange, Documents, RetentionStatus, Written};
 use serde_json::{Value as Json, json};
 
 use crate::{

@@ -49,7 +49,7 @@ impl Check {
                 Some(pushed.id)
             }
         };
-        contracts.set_settings(Settings { refuse_findings, ..Settings::default() }).await?;
+        contracts.set_settings(Settings { refuse_findings, ..Settings::default() }.into()).await?;
         let checked = contracts.push(&contract, Push { allow_breaking, dry_run: true, ..Push::default() }).await?;
         match before.filter(|before| *before != checked.id) {
             Some(before) => Err(Failure::Api(Error::Refused(format!(

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use meshstore_platform::config::Config;
 
-use crate::input::options::DEFAULT_ENDPOINTS;
+use meshstore_client::connection_string::DEFAULT_ENDPOINTS;
 
 /// The welcome message for a node whose cluster has `members` members.
 pub(super) fn text(config: &Config, members: usize) -> String {

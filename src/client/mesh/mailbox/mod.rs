@@ -1,6 +1,6 @@
 //! Mailboxes: the messages to one receiver, as a work queue.
 //!
-//! The documentation for users is that of `meshstore::client::mailbox`, in `src/exports/client.rs`. The two handles are defined
+//! The documentation for users is that of `meshstore::client::mailbox`, in `src/lib.rs`. The two handles are defined
 //! here, and each file adds the methods for one job.
 
 mod consumer;

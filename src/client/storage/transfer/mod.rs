@@ -1,6 +1,6 @@
 //! Exports a namespace to a file of JSON lines, imports such a file, or copies a namespace to another backend.
 //!
-//! The documentation for users is that of `meshstore::contract::transfer`, in `src/exports/contract.rs`.
+//! The documentation for users is that of `meshstore::contract::transfer`, in `src/lib.rs`.
 
 mod compare;
 mod export;
@@ -16,7 +16,6 @@ pub use self::{
     export::{Exported, export},
     import::{IfExists, Imported, copy_namespace, import},
 };
-#[allow(deprecated, reason = "released names")]
 
 /// The progress of an export or import.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

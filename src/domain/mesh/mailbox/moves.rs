@@ -103,7 +103,7 @@ fn next_work(view: &View, pending: &PendingMove) -> Result<Write> {
         MailMove::Restore { address, node_id } => {
             let reason = removal_reason(node_id);
             for message in waiting(address, &[INDEX_MESSAGE_DEAD], &|deliveries| deliveries.reason == reason)? {
-                let ordering_key = message.decode(view)?.1.ordering_key;
+                let ordering_key = message.decode(view)?.value.envelope.ordering_key;
                 let deliveries = Deliveries::counted(message.entry.deliveries.count);
                 let restored = QueueEntry { state: State::Ready, deliveries, ordering_key, ..message.entry.clone() };
                 message.reindex(&mut write, &message.record.entries, &restored);

@@ -23,7 +23,7 @@ use crate::{
     mesh::retention,
 };
 
-/// Settings that are only a retention rule, which every release reads. Frozen (kind `Retention`, version 1).
+/// Settings that are only a retention rule. Frozen (kind `Retention`, version 1).
 #[derive(Serialize, Deserialize)]
 struct StoredRetention {
     max_age_ms: Option<u64>,

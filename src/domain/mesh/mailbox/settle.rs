@@ -65,7 +65,6 @@ impl Claims {
     }
 
     /// The number of claims.
-    #[doc(hidden)]
     pub fn count(&self) -> usize {
         self.claims.len()
     }

@@ -112,7 +112,6 @@ audited! {
         delete_registry_item(DeleteRegistryItemRequest) -> RegistryItem:
             "delete", |request| subject!(request.repository, json!({ "id": request.id }));
         configure_registry(ConfigureRegistryRequest) -> RegistryItem: "configure", |request| subject!("settings", request.settings_json);
-        configure_registry(ConfigureRegistryRequest);
         rebuild_catalog(RebuildCatalogRequest) -> RegistryItem: "rebuild", |_request| subject!("schemas", "");
     }
     reads {
@@ -143,7 +142,6 @@ macro_rules! calls {
                 self.execute(request).await
             })*
 
-
             $(async fn $question(self: Arc<Self>, request: Request<v1::$query>) -> RpcResult<v1::RegistryItems> {
                 self.query(request).await
             })*
@@ -157,6 +155,7 @@ calls! {
         create_registry_item(CreateRegistryItemRequest);
         act_on_registry_item(ActOnRegistryItemRequest);
         delete_registry_item(DeleteRegistryItemRequest);
+        configure_registry(ConfigureRegistryRequest);
         rebuild_catalog(RebuildCatalogRequest);
     }
     queries {

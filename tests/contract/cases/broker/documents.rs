@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use meshstore::{
-    Client, Error, Result,
+    Cause, Client, Error, Result,
     client::{
         Access, CollectionIndex, CollectionSettings, Declaration, Document, Documents, FindAndUpdate, IndexSpec,
         IndexState, Modification, Permission, SortField,
@@ -298,7 +298,7 @@ async fn a_partial_insert_stores_the_valid_documents(client: &Client) {
     let twins = events.insert_many([json!({"email": "t@x"}), json!({"email": "t@x"})]).await;
     assert!(twins.is_err());
     let update = events.update(&json!({"_id": "b"}), &json!({"email": "a@x"})).await;
-    assert!(matches!(update, Err(Error::AlreadyExists { ref name, .. }) if name.starts_with("a, ")), "{update:?}");
+    assert_eq!(update.unwrap_err().duplicate().unwrap().fields, ["email"]);
     // Missing and null values are exempt from uniqueness: any number of documents may lack a value.
     events.insert(&json!({"_id": "none"})).await.unwrap();
     events.insert_many([json!({"email": null}), json!({})]).await.unwrap();
@@ -410,12 +410,7 @@ async fn documents_expire_after_their_ttl(client: &Client) {
 async fn a_collection_enforces_its_limits(client: &Client) {
     let (_, events) = collection(client, Declaration::new().at_most(2, 0)).await;
     events.insert_many([json!({"_id": "a"}), json!({"_id": "b"})]).await.unwrap();
-    match events.insert(&json!({})).await {
-        Err(Error::ResourceExhausted { reason, .. }) => {
-            assert!(reason.contains("holds at most 2 documents"), "{reason}")
-        }
-        other => panic!("{other:?}"),
-    }
+    assert_eq!(events.insert(&json!({})).await.unwrap_err().cause(), Cause::Quota);
     events.update(&json!({"_id": "a"}), &json!({"n": 1})).await.unwrap();
     events.delete(&json!({"_id": "a"})).await.unwrap();
     events.insert(&json!({})).await.unwrap();

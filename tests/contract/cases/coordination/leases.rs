@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, time::Duration};
 use meshstore::{
     Client, Error, Result,
     client::{
-        AttachedKey, Change, Condition, Isolation, KeyFilter, LogEntry, Message, NamespaceSettings, PageRequest,
-        RecordId, Renewals, Set, Transaction, Value,
+        AttachedKey, Change, Condition, Isolation, KeyFilter, Message, NamespaceSettings, PageRequest, RecordId,
+        Renewals, Set, Transaction, Value, consensus_log::LogEntry,
     },
     proto::v1::{Attempt, GrantLeaseRequest, RevokeLeaseRequest, lease_client::LeaseClient},
 };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meshstore::{
-    Client, Error, Result,
+    Cause, Client, Error, Result,
     client::{Change, Fence, LockGuard, NamespaceSettings, RecordId, Set, Transaction, Value},
     proto::v1::{
         AcquireLockRequest, Attempt, GetStateRequest, OpenSessionRequest, ReleaseLockRequest, lock_client::LockClient,
@@ -117,7 +117,10 @@ async fn a_waiter_that_gives_up_leaves_nothing_behind(client: &Client) {
     let lock = client.lock(&name);
     let held = lock.acquire(MINUTE).await.unwrap();
     let late = lock.acquire(Duration::from_millis(50)).await;
-    assert!(matches!(late, Err(Error::DeadlineExceeded { may_have_applied: false, .. })), "{late:?}");
+    assert!(
+        matches!(late, Err(Error::DeadlineExceeded { cause: Cause::LockHeld, may_have_applied: false, .. })),
+        "{late:?}"
+    );
     assert_eq!(lock.show().await.unwrap().1, 0);
     let waits = {
         let lock = lock.clone();

@@ -5,8 +5,8 @@ use std::time::Duration;
 use meshstore::{
     Client, Error,
     client::{
-        Delivery, Event, Isolation, Mailbox, Message, MessageFilter, Target, Watched,
-        mailbox::{Mail, MailTransaction, MailboxSettings, Nack},
+        Delivery, Event, Isolation, Message, MessageFilter, Target, Watched,
+        mailbox::{Mail, MailTransaction, Mailbox, MailboxSettings, Nack},
     },
     proto::v1::{self, mailbox_client::MailboxClient},
 };

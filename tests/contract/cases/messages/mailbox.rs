@@ -5,9 +5,8 @@ use std::{collections::BTreeSet, time::Duration};
 use meshstore::{
     Client, Error,
     client::{
-        Change, Condition, Delivery, Event, Isolation, Mailbox, Message, RecordId, Retention, Target, Transaction,
-        Watched,
-        mailbox::{Claim, Mail, MailboxSettings, Nack, WhenFull},
+        Change, Condition, Delivery, Event, Isolation, Message, RecordId, Retention, Target, Transaction, Watched,
+        mailbox::{Claim, Mail, Mailbox, MailboxSettings, Nack, WhenFull},
     },
     proto::v1::{self, mailbox_client::MailboxClient},
 };
@@ -274,7 +273,10 @@ async fn a_retry_gets_the_result_of_its_lost_attempt(client: &Client) {
     let session = session(&wire).await;
     let mut calls = MailboxClient::new(wire);
     let attempt = |sequence, attempt| Some(v1::Attempt { session, sequence, answered_below: 0, attempt });
-    let keyed = |key: &str| Mail::new("a", mailbox.name(), "m").with_dedup_key(key).into();
+    let keyed = |key: &str| v1::OutgoingMessage {
+        message: Some(Mail::new("a", mailbox.name(), "m").message.into()),
+        dedup_key: key.into(),
+    };
     let send = |number| v1::SendRequest { attempt: attempt(1, number), messages: vec![keyed(""), keyed("1")] };
     let sent = calls.send(send(1)).await.unwrap().into_inner();
     assert_eq!(calls.send(send(2)).await.unwrap().into_inner(), sent);

@@ -2,10 +2,8 @@
 
 use meshstore::{
     Client, Error,
-    client::{
-        PageRequest,
-        consensus_log::{Indexes, RaftPayload},
-    },
+    client::{PageRequest, consensus_log::Indexes},
+    proto::v1::raft_entry::Payload as RaftPayload,
 };
 
 use crate::contract::cases::{cases, invalid_field, unique};

@@ -5,8 +5,8 @@ use std::time::Duration;
 use meshstore::{
     Client, Error, Result,
     client::{
-        AttachedKey, Isolation, Paths, Presence, RecordId,
-        presence::{DRAINED, Link, Metric, NodePair, PathOptions},
+        AttachedKey, Isolation, RecordId,
+        presence::{DRAINED, Link, Metric, NodePair, PathOptions, Paths, Presence},
         topology::{
             Cause, JoinPolicy, MeshChange, NodeChange, NodeSpec, RegionChange, RouteChange, RouteSpec, Selector, Spec,
         },

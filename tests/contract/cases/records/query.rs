@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use meshstore::{
     Client, Error,
-    client::{Comparison, Access, Entry, Filter, Kv, NamespaceSettings, Operator, ReadMode, Set, SortField, Value},
+    client::{Access, Comparison, Entry, Filter, Kv, NamespaceSettings, Operator, ReadMode, Set, SortField, Value},
     proto::v1::{self, StorageQueryRequest, filter, storage_client::StorageClient},
 };
 use meshstore_api::proto::error_from_status;
@@ -428,12 +428,10 @@ async fn conditions_like_mongodb_see_missing_fields_and_lists(client: &Client) {
             ("gt", "2", "list"),
         ] {
             let operator = operator.parse().unwrap();
-let condition = Comparison { field: "n".into(), operator, operand: operand.into(), like_mongodb: true };
-let found = kv.query(Filter::Field(condition.clone())).all().await.unwrap();
-let found: Vec<&str> = found.iter().map(|entry| entry.key.as_str()).collect();
-assert_eq!(found.join(" "), keys, "{condition:?}, indexed: {is_indexed}");
-}}}"#);
-            assert_eq!(found(&kv, &filter).await.join(" "), keys, "{filter}, indexed: {is_indexed}");
+            let condition = Comparison { field: "n".into(), operator, operand: operand.into(), like_mongodb: true };
+            let found = kv.query(Filter::Field(condition.clone())).all().await.unwrap();
+            let found: Vec<&str> = found.iter().map(|entry| entry.key.as_str()).collect();
+            assert_eq!(found.join(" "), keys, "{condition:?}, indexed: {is_indexed}");
         }
     }
 }

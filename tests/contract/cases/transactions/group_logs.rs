@@ -2,7 +2,10 @@
 
 use meshstore::{
     Client, Error,
-    client::{Change, Condition, EntryId, LogEntry, RecordId, Transaction, consensus_log::Indexes},
+    client::{
+        Change, Condition, RecordId, Transaction,
+        consensus_log::{EntryId, Indexes, LogEntry},
+    },
 };
 
 use crate::contract::cases::{cases, invalid_field, unique};

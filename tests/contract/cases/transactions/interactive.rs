@@ -4,11 +4,12 @@ use std::{fmt::Debug, time::Duration};
 
 use futures_util::future::join_all;
 use meshstore::{
-    Client, Error, Result,
+    Cause, Client, Error, Result,
     client::{
         Condition, Filter, InteractiveTransaction, Isolation, KeyFilter, Kv, Message, MessageFilter, NamespaceChange,
-        NamespaceSettings, PageRequest, ReadMode, Set, SortField, Value, Version,
+        NamespaceSettings, PageRequest, ReadMode, Set, SortField, Value,
     },
+    contract::Version,
     proto::v1::{
         Attempt, BeginTransactionRequest, CommitTransactionRequest, RollbackTransactionRequest,
         storage_client::StorageClient,
@@ -183,10 +184,7 @@ async fn namespaces_are_created_in_a_transaction(client: &Client) {
     open.namespaces().modify(&name, bounded).await.unwrap();
     kv.set(set("b", 1)).await.unwrap();
     let full = kv.set(set("c", 1)).await;
-    assert!(
-        matches!(&full, Err(Error::ResourceExhausted { reason, .. }) if reason.contains("at most 2 values")),
-        "{full:?}"
-    );
+    assert_eq!(full.unwrap_err().cause(), Cause::Quota);
     let shown = open.namespaces().show(&name).await.unwrap();
     assert_eq!((shown.entries, shown.settings.history), (2, 3));
     let other = unique("held");
@@ -218,7 +216,7 @@ async fn a_namespace_that_others_filled_refuses_the_commit(client: &Client) {
     let id = open.id().to_owned();
     let refused = open.commit().await;
     assert!(
-        matches!(&refused, Err(Error::ResourceExhausted { reason, .. }) if reason.contains(&name) && reason.contains("1 values")),
+        matches!(&refused, Err(Error::ResourceExhausted { cause: Cause::Quota, reason, .. }) if reason.contains(&name)),
         "{refused:?}"
     );
     assert!(aborted(client.commit_interactive(&id).await).contains("refused"));

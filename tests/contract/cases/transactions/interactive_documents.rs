@@ -217,7 +217,7 @@ async fn constraints_hold_across_collections(client: &Client) {
     inside.insert(&json!({"_id": "a", "email": "a"})).await.unwrap();
     of_inside.insert(&json!({"_id": "p", "user": "a"})).await.unwrap();
     let twice = inside.insert(&json!({"_id": "b", "email": "a"})).await;
-    assert!(matches!(&twice, Err(Error::AlreadyExists { name, .. }) if name.starts_with("a, ")), "{twice:?}");
+    assert_eq!(twice.unwrap_err().duplicate().unwrap().fields, ["email"]);
     // Deleting the user also deletes the profile. Both can be inserted again in the same transaction.
     inside.delete(&json!({"_id": "a"})).await.unwrap();
     assert!(ids(&of_inside, &json!({})).await.is_empty());

@@ -89,8 +89,7 @@ impl<'v> Arrivals<'v> {
             entries.push(large::reference(upload));
         }
         entries.extend(expiry::entry(envelope.expires_at_ms));
-        // The default queue entry is left to `enqueue`, since before queues are enabled a message must get its entry
-        // from the backfill instead.
+        // The default queue entry is left to `enqueue`.
         if queued != QueueEntry::new(to.clone(), 0) {
             entries.extend(queued.entries());
         }

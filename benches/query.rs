@@ -114,7 +114,7 @@ impl Replica {
     }
 
     fn page(&self, query: &Query) -> usize {
-        query::search(NAMESPACE, query).unwrap().read(&self.view()).unwrap().entries.len()
+        query::search(NAMESPACE, query, "").unwrap().read(&self.view()).unwrap().entries.len()
     }
 }
 

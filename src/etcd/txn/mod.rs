@@ -59,16 +59,6 @@ pub fn decide(
     history: &dyn History,
     principal: &str,
     txn: &TxnRequest,
-) -> Result<(Option<Write>, TxnResponse)> {
-    decide_within(view, history, principal, txn, &mut ResponseBudget::new(limits::MANY_BYTES))
-}
-
-/// Like [`decide`], with this budget for the response.
-pub fn decide_within(
-    view: &View,
-    history: &dyn History,
-    principal: &str,
-    txn: &TxnRequest,
     budget: &mut ResponseBudget,
 ) -> Result<(Option<Write>, TxnResponse)> {
     let namespace = Raw::open(view, NAMESPACE)?;

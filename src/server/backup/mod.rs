@@ -34,6 +34,6 @@ pub use self::{
     location::Location,
     retention::{Keep, expendable, expendable_at},
     schedule::{Backups, Schedule},
-    source::{BackupSource, OnProgress, find, find_of_cluster, is_directory, open},
+    source::{BackupSource, OnProgress, find, is_directory, open},
     upload::upload,
 };

@@ -28,17 +28,11 @@ pub enum BackupSource {
 
 /// Finds the backup that a user means: a local file, whose description is not read; the URL `PLACE/NAME.backup`; or a location,
 /// for its newest backup.
+/// With a `cluster`, only its backups count. That is its id, or at least the first eight digits.
 ///
-/// Errors: there is none; the location has backups of several clusters, or cannot be read; the path leaves it.
-pub async fn find(disk: &Arc<dyn Disk>, text: &str) -> Result<BackupSource, Fault> {
-    find_of_cluster(disk, text, None).await
-}
-
-/// Finds a backup as [`find`] does, but among the backups of one cluster in a location. `cluster` is its id, or at least the
-/// first eight digits of that.
-///
-/// Errors: also if there is a `cluster`, and `text` names a single backup.
-pub async fn find_of_cluster(disk: &Arc<dyn Disk>, text: &str, cluster: Option<&str>) -> Result<BackupSource, Fault> {
+/// Errors: there is none; the location has backups of several clusters, or cannot be read; the path leaves it; there is a `cluster`,
+/// and `text` names a single backup.
+pub async fn find(disk: &Arc<dyn Disk>, text: &str, cluster: Option<&str>) -> Result<BackupSource, Fault> {
     let (path, options) = text.split_once('?').unwrap_or((text, ""));
     let is_url = text.contains("://");
     let is_location =

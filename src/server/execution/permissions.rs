@@ -190,11 +190,7 @@ impl Authority {
     }
 
     /// Whether the principal's rules allow this, according to this node's local state.
-    pub fn allows(&self, principal: &Principal, needed: &Rule) -> bool {
-        self.allows_grantee(&principal.clone().into(), needed)
-    }
-
-    pub(crate) fn allows_grantee(&self, grantee: &Grantee, needed: &Rule) -> bool {
+    pub(crate) fn allows(&self, grantee: &Grantee, needed: &Rule) -> bool {
         self.rules_of(grantee).is_ok_and(|(_, caller)| caller.allow(needed))
     }
 
@@ -213,17 +209,7 @@ impl Authority {
     /// Checks that a principal may do all that a call needs. `is_rate_limited`: whether the call counts towards its rate limit.
     ///
     /// Errors: `PermissionDenied`, after checking the newest state; `ResourceExhausted` if the rate limit is exceeded.
-    pub async fn authorise(
-        self: &Arc<Self>,
-        principal: Principal,
-        needed: Vec<Rule>,
-        is_rate_limited: bool,
-        deadline: Instant,
-    ) -> Result<Permit> {
-        self.authorise_grantee(principal.into(), needed, is_rate_limited, deadline).await
-    }
-
-    pub(crate) async fn authorise_grantee(
+    pub(crate) async fn authorise(
         self: &Arc<Self>,
         grantee: Grantee,
         needed: Vec<Rule>,
@@ -316,12 +302,12 @@ impl Permit {
     /// Whether the caller may administer a whole surface, according to this node's local state.
     pub fn administers(&self, surface: Surface) -> bool {
         let needed = Rule { permission: Permission::Admin, resource: Resource::all(surface) };
-        self.authority.allows_grantee(&self.grantee, &needed)
+        self.authority.allows(&self.grantee, &needed)
     }
 
     /// Whether the caller's rules also allow `needed`, according to this node's local state.
     pub(crate) fn allows(&self, needed: &Rule) -> bool {
-        self.authority.allows_grantee(&self.grantee, needed)
+        self.authority.allows(&self.grantee, needed)
     }
 
     /// The roles that the caller gets from its groups.
@@ -380,7 +366,7 @@ impl Permit {
         let is_for_a_mailbox =
             |rule: &&Rule| rule.permission >= permission && rule.resource.is_part_of(Surface::Messages);
         match caller.rules.iter().find(is_for_a_mailbox) {
-            Some(rule) if !self.authority.allows_grantee(&self.grantee, &all) => {
+            Some(rule) if !self.authority.allows(&self.grantee, &all) => {
                 self.needed.insert(Rule { permission, resource: rule.resource.clone() });
                 Ok(self)
             }
@@ -392,15 +378,14 @@ impl Permit {
     pub(crate) fn is_for_some_mailboxes(&self) -> bool {
         let all = Rule { permission: Permission::Write, resource: Resource::all(Surface::Messages) };
         self.needed.iter().any(|rule| rule.resource.is_part_of(Surface::Messages))
-            && !self.authority.allows_grantee(&self.grantee, &all)
+            && !self.authority.allows(&self.grantee, &all)
     }
 
     /// Checks that the caller has a permission for the sender or for the receiver of a message. Errors: `PermissionDenied`, which
     /// names neither.
     pub(crate) fn check_message(&self, permission: Permission, from: &str, to: &str) -> Result<()> {
         let allows = |name| {
-            self.authority
-                .allows_grantee(&self.grantee, &Rule { permission, resource: Resource::one(Surface::Messages, name) })
+            self.authority.allows(&self.grantee, &Rule { permission, resource: Resource::one(Surface::Messages, name) })
         };
         if allows(to) || allows(from) {
             return Ok(());
@@ -470,12 +455,7 @@ pub fn proposal_permit(permit: Option<&Permit>) -> Option<Arc<dyn meshstore_node
 }
 
 /// Whether a principal may do something, and all rules that apply to it. Errors: those of a read.
-pub fn explain(view: &View, principal: &Principal, needed: &Rule) -> Result<PolicyExplanation> {
-    explain_for(view, &principal.clone().into(), needed)
-}
-
-/// Like [`explain`], for a caller with the roles of its groups.
-pub(crate) fn explain_for(view: &View, grantee: &Grantee, needed: &Rule) -> Result<PolicyExplanation> {
+pub(crate) fn explain(view: &View, grantee: &Grantee, needed: &Rule) -> Result<PolicyExplanation> {
     let Grantee { principal, roles } = grantee;
     let mut held = policy::rules_with_roles(view, principal, roles)?;
     if let Principal::Service(service) = principal {

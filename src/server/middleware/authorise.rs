@@ -69,7 +69,7 @@ impl AccessCheck {
         let own = matches!(principal, Principal::Service(own) if collection.split_once('.').is_some_and(|(owner, _)| owner == own));
         let (Access::Of(permission, _) | Access::Each(permission)) = self.access else { return false };
         let rule = Rule { permission, resource: Resource::one(Surface::Collections, collection) };
-        !own && principal.is_known() && self.authority.allows_grantee(grantee, &rule)
+        !own && principal.is_known() && self.authority.allows(grantee, &rule)
     }
 }
 

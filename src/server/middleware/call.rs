@@ -99,7 +99,7 @@ impl Call {
                 let is_rate_limited =
                     upkeep.is_none() && !matches!(access, Access::Known | Access::Of(_, Surface::Leases));
                 match authority.may_restrict(&grantee, &needed)? {
-                    true => Some(authority.authorise_grantee(grantee, needed, is_rate_limited, deadline).await?),
+                    true => Some(authority.authorise(grantee, needed, is_rate_limited, deadline).await?),
                     false => None,
                 }
             }

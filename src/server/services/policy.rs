@@ -30,7 +30,7 @@ use super::handlers::{self, RpcResult};
 use crate::{
     execution::{
         self, Caller, Decision, DependsOn,
-        permissions::{Permit, explain_for},
+        permissions::{Permit, explain},
     },
     middleware::{
         audit::{Audited, Subject, Summary, audited},
@@ -207,7 +207,7 @@ impl handlers::Policy for Policy {
         let target = call.enter(self.node.as_ref()).await?;
         let (view, stamp) = call.view(&target, read, None).await?;
         call.reserve_response(limits::ANSWER_BYTES).await?;
-        let explanation = explain_for(&view, &grantee, &needed)?;
+        let explanation = explain(&view, &grantee, &needed)?;
         let response = v1::ExplainPolicyResponse::with_header(read_header(stamp, self.node.id()), explanation);
         let by_groups = list::convert(self.rules_by_groups(&view, &grantee.principal, &needed)?);
         Ok(Response::new(v1::ExplainPolicyResponse { by_groups, ..response }))

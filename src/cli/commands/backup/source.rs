@@ -48,7 +48,7 @@ impl SourceArgs {
         if pipe::is_dash(&self.backup) && self.cluster.is_none() {
             return Ok(BackupSource::File(self.backup.clone().into()));
         }
-        Ok(backup::find_of_cluster(&environment.disk, &self.backup, self.cluster.as_deref()).await?)
+        Ok(backup::find(&environment.disk, &self.backup, self.cluster.as_deref()).await?)
     }
 
     /// Locates and opens the backup. A piped backup is first copied to a temporary file in `temp_dir`.

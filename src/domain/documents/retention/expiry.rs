@@ -205,18 +205,9 @@ impl Scanner<'_> {
 
 /// Scans a part of a collection for expired documents, from after the id `after` up to and including `until`. `None` if the
 /// collection is gone, or its policy has changed.
+///
+/// By the `ages`, it also finds expired documents whose recorded insertion time is in the future.
 pub fn scan(
-    view: &View,
-    policy: &Policy,
-    after: &[u8],
-    until: Option<&[u8]>,
-    now_ms: u64,
-) -> Result<Option<ScanResult>> {
-    scan_by_ages(view, policy, after, until, &Ages::at(now_ms))
-}
-
-/// Like [`scan`], but also finds expired documents whose recorded insertion time is in the future.
-pub fn scan_by_ages(
     view: &View,
     policy: &Policy,
     after: &[u8],

@@ -9,6 +9,7 @@ use serde_json::{Value as Json, json};
 
 use super::{expiry::scan, *};
 use crate::{
+    ages::Ages,
     documents::{collection::declare_collection, write::insert_documents},
     testing::Pairs,
 };
@@ -119,7 +120,7 @@ fn dates_are_recognised_in_every_supported_format() {
         ("zero", json!({"at": 0})),
     ]);
     let policy = keep(&mut pairs, "at", false);
-    let part = scan(&pairs.view(9), &policy, b"", None, NOW_MS).unwrap().unwrap();
+    let part = scan(&pairs.view(9), &policy, b"", None, &Ages::at(NOW_MS)).unwrap().unwrap();
     let ids: Vec<String> = part.due.iter().map(|due| due.id()).collect();
     assert_eq!(ids, ["day", "early", "list-old", "ms", "offset", "seconds"]);
     assert_eq!((part.undated, part.held, part.behind, part.quiet_until_ms), (11, 0, None, 0));
@@ -131,10 +132,10 @@ fn deletions_update_the_counts_of_the_policy() {
     let documents: Vec<(&str, Json)> = documents.iter().map(|(id, json)| (id.as_str(), json.clone())).collect();
     let mut pairs = store(&documents);
     let policy = keep(&mut pairs, "", true);
-    let early = scan(&pairs.view(9), &policy, b"e000", Some(b"e009"), DAY_MS).unwrap().unwrap();
+    let early = scan(&pairs.view(9), &policy, b"e000", Some(b"e009"), &Ages::at(DAY_MS)).unwrap().unwrap();
     assert_eq!((early.looked, early.due.len(), early.behind), (9, 0, None));
     assert_eq!(early.quiet_until_ms, 30 * DAY_MS + 10, "before that nothing needs to be read");
-    let part = scan(&pairs.view(9), &policy, b"e000", None, NOW_MS).unwrap().unwrap();
+    let part = scan(&pairs.view(9), &policy, b"e000", None, &Ages::at(NOW_MS)).unwrap().unwrap();
     assert_eq!((part.due.len(), part.behind), (599, None));
     let first = part.due[0].going.values().next().unwrap();
     assert_eq!((first.collection.as_str(), first.json.as_str()), ("shop.events", r#"{"_id":"e001","n":1}"#));
@@ -153,7 +154,7 @@ fn deletions_update_the_counts_of_the_policy() {
     assert!(expiry::delete(&pairs.view(9), &policy, &part.due, expiry::MAX_BATCH).unwrap().unwrap().write.is_none());
     // Documents that were found under a different policy are not deleted.
     let other = keep(&mut pairs, "at", false);
-    assert!(scan(&pairs.view(9), &policy, b"", None, NOW_MS).unwrap().is_none());
+    assert!(scan(&pairs.view(9), &policy, b"", None, &Ages::at(NOW_MS)).unwrap().is_none());
     assert!(expiry::delete(&pairs.view(9), &policy, &part.due, expiry::MAX_BATCH).unwrap().is_none());
     assert_eq!(other.retained.deleted, 599, "what was counted stays");
 }

@@ -11,7 +11,7 @@ use meshstore_api::{
 };
 use serde_json::json;
 
-use super::{COLLECTION, Store, explain, shop, wrong_field};
+use super::{COLLECTION, Store, explain, shop, unmark, wrong_field};
 use crate::documents::schema::{StoredRelation, direct_referrers, update_relation_records};
 use crate::documents::{
     access::{self, Actor},
@@ -148,6 +148,8 @@ fn stored_records_have_exactly_these_bytes() {
         ttl_ms: 1_000,
     };
     store.0.put(access::grant(&store.0.view(9), &shop(), &grant).unwrap());
+    // A new partial index differs from the pinned one only by the space before its filter.
+    unmark(&mut store, " ", r#"{"open":true}"#);
     let scope = 1_024;
     let index = 1_025u32;
     let stored = [

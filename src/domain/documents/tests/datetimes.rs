@@ -5,13 +5,11 @@ use meshstore_api::{
     model::{
         document::{Declaration, DocumentQuery, IndexSpec, Modification, NewDocument},
         query::{Access, SortField},
-        transaction::{Operation, Put},
     },
 };
-use meshstore_store::codec::{self, Kind};
 use serde_json::json;
 
-use super::{COLLECTION, Store, explain, search, shop};
+use super::{COLLECTION, Store, explain, search, shop, unmark};
 use crate::documents::{collection, read, write};
 
 /// In the order of time, which is not that of the texts.
@@ -34,26 +32,6 @@ fn declare(store: &mut Store, schema: bool) -> collection::Declared {
     write.into_iter().for_each(|write| store.0.put(write));
     store.build();
     declared
-}
-
-/// Removes a mark from the stored definitions of the indexes, which leaves them as releases without that mark have stored them.
-fn unmark(store: &mut Store, mark: &str, text: &str) {
-    let encoded = |text: &str| [&[u8::try_from(text.len()).unwrap()], text.as_bytes()].concat();
-    let (marked, plain) = (encoded(&format!("{mark}{text}")), encoded(text));
-    let key = collection::record_key(&shop().full_name(COLLECTION).unwrap());
-    let record = store.0.view(9).record(&key).unwrap().unwrap();
-    let codec::Envelope { version, flags, payload, .. } =
-        codec::open(&record.value, Kind::Collection, u8::MAX).unwrap();
-    let mut payload = payload.to_vec();
-    while let Some(at) = payload.windows(marked.len()).position(|bytes| bytes == marked) {
-        payload.splice(at..at + marked.len(), plain.iter().copied());
-    }
-    let put = Put {
-        entries: record.entries,
-        references: record.references,
-        ..Put::value(codec::seal(Kind::Collection, version, flags, &payload))
-    };
-    store.0.apply(vec![Operation::Put { key, put }]);
 }
 
 fn found(store: &Store, filter: serde_json::Value, sort: &[SortField]) -> String {

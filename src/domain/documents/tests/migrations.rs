@@ -229,7 +229,7 @@ fn changed(document: &mut Json, change: &Json) {
     let members = document.as_object_mut().unwrap();
     let text = |location: &Json| location.as_str().unwrap().to_owned();
     if let Some(one) = change.get("renameField") {
-        if let Some(value) = members.remove(&text(&one["from"])).filter(|value| !value.is_null()) {
+        if let Some(value) = members.remove(&text(&one["from"])) {
             members.insert(text(&one["to"]), value);
         }
     } else if let Some(one) = change.get("dropField") {

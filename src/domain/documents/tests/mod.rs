@@ -21,12 +21,14 @@ use meshstore_api::{
         Principal,
         document::{Declaration, DocumentQuery, IndexSpec, Modification, NewDocument},
         query::{Explanation, SortField},
+        transaction::{Operation, Put},
     },
 };
 use meshstore_core::{
     scope::Account,
     sweep::{Step, Sweep, SweepContext},
 };
+use meshstore_store::codec::{self, Kind};
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
 
@@ -314,4 +316,24 @@ proptest! {
             prop_assert_eq!(counted, expected.len() as u64, "{}", filter);
         }
     }
+}
+
+/// Removes a mark from the stored definitions of the indexes, which leaves them as releases without that mark have stored them.
+fn unmark(store: &mut Store, mark: &str, text: &str) {
+    let encoded = |text: &str| [&[u8::try_from(text.len()).unwrap()], text.as_bytes()].concat();
+    let (marked, plain) = (encoded(&format!("{mark}{text}")), encoded(text));
+    let key = collection::record_key(&shop().full_name(COLLECTION).unwrap());
+    let record = store.0.view(9).record(&key).unwrap().unwrap();
+    let codec::Envelope { version, flags, payload, .. } =
+        codec::open(&record.value, Kind::Collection, u8::MAX).unwrap();
+    let mut payload = payload.to_vec();
+    while let Some(at) = payload.windows(marked.len()).position(|bytes| bytes == marked) {
+        payload.splice(at..at + marked.len(), plain.iter().copied());
+    }
+    let put = Put {
+        entries: record.entries,
+        references: record.references,
+        ..Put::value(codec::seal(Kind::Collection, version, flags, &payload))
+    };
+    store.0.apply(vec![Operation::Put { key, put }]);
 }

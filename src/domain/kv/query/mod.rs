@@ -62,12 +62,9 @@ pub struct Search {
 
 /// Requests a page of a query. Errors: `InvalidArgument` for a filter, sort field, limit or cursor that is malformed or belongs
 /// to another query.
-pub fn search(namespace: &str, query: &Query) -> Result<Search> {
-    search_matching(namespace, query, "")
-}
-
-/// Like [`search`], for the values that also match a filter in MongoDB's notation.
-pub fn search_matching(namespace: &str, query: &Query, filter_json: &str) -> Result<Search> {
+///
+/// The values must also match `filter_json`, a filter in MongoDB's notation, unless that is empty.
+pub fn search(namespace: &str, query: &Query, filter_json: &str) -> Result<Search> {
     let Query { filter, sort, limit, offset, cursor, attributes } = query;
     let namespace = check_name(namespace)?.to_owned();
     let (matcher, filter_text) = compile_filter(filter)?;
@@ -140,12 +137,9 @@ impl Search {
 }
 
 /// Counts the values that match a filter. Errors: `InvalidArgument`.
-pub fn count(view: &View, namespace: &str, filter: &Filter) -> Result<u64> {
-    count_matching(view, namespace, filter, "")
-}
-
-/// Like [`count`], for the values that also match a filter in MongoDB's notation.
-pub fn count_matching(view: &View, namespace: &str, filter: &Filter, filter_json: &str) -> Result<u64> {
+///
+/// `filter_json` is as for [`search`].
+pub fn count(view: &View, namespace: &str, filter: &Filter, filter_json: &str) -> Result<u64> {
     let (matcher, _) = compile_filter(filter)?;
     let notation = ValueFilter::parse(filter_json)?;
     let search = Search {

@@ -36,7 +36,7 @@ use meshstore_domain::{
     ages::AgeMarks,
     documents::retention::{
         Policy,
-        expiry::{ExpiredDocument, MAX_BATCH, ScanResult, delete, scan_by_ages},
+        expiry::{ExpiredDocument, MAX_BATCH, ScanResult, delete, scan},
         {self},
     },
     refusal,
@@ -253,7 +253,7 @@ impl Pass<'_> {
         let policy = self.policy.clone();
         let timed_scan = move || {
             let began = Instant::now();
-            (scan_by_ages(&view, &policy, &after_id, until.as_deref(), &ages), began.elapsed())
+            (scan(&view, &policy, &after_id, until.as_deref(), &ages), began.elapsed())
         };
         let (part, scan_time) = self.node.run_blocking("retention of documents", timed_scan).await?;
         let part = part?.ok_or_else(retention_changed)?;

@@ -38,7 +38,12 @@ use tonic::{
 };
 
 use super::*;
-use crate::middleware::{Middleware, dispatch::Handlers, load_limits::LoadLimits, request};
+use crate::middleware::{
+    Middleware,
+    dispatch::Handlers,
+    load_limits::{LoadLimits, frames::Frame as RequestFrame},
+    request,
+};
 
 const OPEN_SESSION: &str = "/meshstore.v1.Session/OpenSession";
 
@@ -181,9 +186,6 @@ async fn a_write_is_served_by_the_leader_for_the_caller_that_the_follower_verifi
     ] {
         request.metadata_mut().insert(name, value.parse().unwrap());
     }
-    // Headers with conditions must be forwarded. A write without its fence would be executed unconditionally.
-    let fence = fence_header(&Fence { lock: "l".into(), token: 7 });
-    request.metadata_mut().insert_bin(FENCE, fence);
     let response = follower.client().open_session(request).await.unwrap();
     assert_eq!(*response.get_ref(), OpenSessionResponse { session: 2, ttl_ms: 5 });
 
@@ -194,11 +196,30 @@ async fn a_write_is_served_by_the_leader_for_the_caller_that_the_follower_verifi
     let remaining = time_allowed(&headers.clone().into_headers()).unwrap();
     assert!((Duration::from_secs(60)..=Duration::from_secs(77)).contains(&remaining), "{remaining:?}");
     assert_eq!(headers.get("trace").unwrap(), "abc");
-    assert!(headers.contains_key(FENCE), "a fence goes where its write goes");
     for stripped in ["authorization", "x-meshstore-anything", "x-meshstore-forwarded"] {
         assert!(headers.get(stripped).is_none(), "{stripped}");
     }
     assert!(follower.service.received.lock().unwrap().is_empty());
+}
+
+/// A write without its fence or transaction would be executed unconditionally.
+#[tokio::test]
+async fn the_conditions_of_a_write_are_forwarded() {
+    let service = Service::default();
+    let (view, _leader) = leader(service.clone()).await;
+    let follower = follower(view).await;
+    let mut conditions = MetadataMap::new();
+    conditions.insert_bin(FENCE, fence_header(&Fence { lock: "l".into(), token: 7 }));
+    conditions.insert(TRANSACTION, "tx".parse().unwrap());
+    let mut head = Head::new(OPEN_SESSION, request::Origin::default());
+    head.headers = conditions.clone().into_headers();
+    let reply = follower.middleware.call_or_forward(head, Payload::Message(Bytes::new())).await.unwrap();
+    reply.into_message().await.unwrap();
+
+    let received = service.received.lock().unwrap().clone();
+    let [(_, headers)] = &received[..] else { panic!("{received:?}") };
+    assert_eq!(headers.get_bin(FENCE), conditions.get_bin(FENCE));
+    assert_eq!(headers.get(TRANSACTION), conditions.get(TRANSACTION));
 }
 
 #[tokio::test]
@@ -284,8 +305,11 @@ async fn an_oversized_or_malformed_request_never_reaches_the_leader() {
     let service = Service::default();
     let (view, _leader) = leader(service.clone()).await;
     let follower = follower(view).await;
-    let status = post(&follower, &[], vec![0; limits::CLIENT_DECODE_BYTES + FRAME_BYTES + 1].into()).await;
+    let oversized = RequestFrame { flags: 0, message: vec![0; limits::CLIENT_DECODE_BYTES + 1].into() };
+    let status = post(&follower, &[], oversized.encoded()).await;
     assert_eq!(status.code(), Code::OutOfRange, "{status}");
+    let two_messages = post(&follower, &[], vec![0; 2 * FRAME_BYTES].into()).await;
+    assert_eq!(two_messages.code(), Code::InvalidArgument, "{two_messages}");
     assert!(service.received.lock().unwrap().is_empty());
 }
 
@@ -315,11 +339,11 @@ async fn only_peers_may_forward_calls() {
     // A client that calls the peer address by mistake.
     let error = SessionClient::new(channel.clone()).open_session(OpenSessionRequest { ttl_ms: 1 }).await.unwrap_err();
     assert_eq!(error.code(), Code::InvalidArgument, "{error}");
-    // A peer that forwards a call without naming the caller.
+    // A peer that forwards a call without naming the caller, and so without the checksum of its headers.
     let introduction = identity(1).introduce(2, Some(member.directory));
     let mut client = SessionClient::with_interceptor(channel, introduction);
     let error = client.open_session(OpenSessionRequest { ttl_ms: 1 }).await.unwrap_err();
-    assert!(error.message().contains("clients call the client address"), "{error}");
+    assert_eq!(error.code(), Code::Unavailable, "{error}");
     assert!(service.received.lock().unwrap().is_empty());
 }
 

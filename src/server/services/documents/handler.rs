@@ -260,8 +260,7 @@ impl<'a, H: TransactionHost> Handler<'a, H> {
         let modification = request.modification(self.new_id());
         let actor = operations::stamp(self.store, self.actor);
         let caller = self.call.caller(attempt)?;
-        let (revision, modified) =
-            operations::update_or_replace(&store, caller, &actor, &collection, &modification, kind).await?;
+        let (revision, modified) = operations::update(&store, caller, &actor, &collection, &modification, kind).await?;
         Ok(v1::UpdateResponse {
             revision,
             leader_id: self.store.id(),

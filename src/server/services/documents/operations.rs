@@ -138,17 +138,6 @@ pub async fn insert<C: Core>(
     Ok((done.revision, done.take_found()?.results()))
 }
 
-/// Updates documents. Returns the revision and how many were changed. Errors: those of [`write::update`] and of a write.
-pub async fn update<C: Core>(
-    core: &C,
-    caller: Caller,
-    actor: &Actor,
-    name: &str,
-    modification: &Modification,
-) -> Result<(u64, Modified)> {
-    update_or_replace(core, caller, actor, name, modification, UpdateKind::Modify).await
-}
-
 /// How an update changes the documents that match.
 #[derive(Clone, Copy)]
 pub(super) enum UpdateKind<'a> {
@@ -158,8 +147,9 @@ pub(super) enum UpdateKind<'a> {
     Replace(&'a str),
 }
 
-/// Like [`update`], but can also replace a document.
-pub(super) async fn update_or_replace<C: Core>(
+/// Updates documents, or replaces one. Returns the revision and how many were changed. Errors: those of [`write::update`] and of a
+/// write.
+pub(super) async fn update<C: Core>(
     core: &C,
     caller: Caller,
     actor: &Actor,

@@ -136,7 +136,7 @@ impl Etcd {
             // Nothing is proposed yet, so the transaction can still be refused if there is no memory for its response.
             loop {
                 let mut budget = ResponseBudget::new(bytes);
-                let evaluate = || txn::decide_within(view, &WatchHistory(&self.node), &principal, txn, &mut budget);
+                let evaluate = || txn::decide(view, &WatchHistory(&self.node), &principal, txn, &mut budget);
                 let decided = run_by_size(is_small && bytes == limits::MANY_BYTES, evaluate);
                 if !budget.was_too_small() || bytes >= max {
                     let (write, found) = decided?;

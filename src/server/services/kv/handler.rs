@@ -174,7 +174,7 @@ impl<H: TransactionHost> StorageService for Handler<'_, H> {
             total
         } else {
             let (view, stamp) = self.call.view(&target, read, None).await?;
-            (self.search(view, move |view| query::count_matching(view, &namespace, &filter, &notation)).await?, stamp)
+            (self.search(view, move |view| query::count(view, &namespace, &filter, &notation)).await?, stamp)
         };
         Ok(v1::StorageCountResponse { header: Some(self.header(stamp)), count })
     }
@@ -183,7 +183,7 @@ impl<H: TransactionHost> StorageService for Handler<'_, H> {
         let v1::StorageQueryRequest { read, limit, explain, .. } = request;
         let namespace = mem::take(&mut request.namespace);
         let notation = take_notation(&mut request.filter)?;
-        let search = query::search_matching(&namespace, &request.open()?, &notation)?;
+        let search = query::search(&namespace, &request.open()?, &notation)?;
         let target = self.call.enter(self.store).await?;
         let (view, stamp) = self.call.view(&target, read, search.revision()).await?;
         let found = self.search(view.clone(), move |view| search.read(view)).await?;

@@ -148,7 +148,7 @@ impl Kv {
         let mut keys = Vec::new();
         let mut first = None;
         loop {
-            let found = search(NAMESPACE, &query).unwrap().read(&self.0.view(9)).unwrap();
+            let found = search(NAMESPACE, &query, "").unwrap().read(&self.0.view(9)).unwrap();
             let max = query.limit.unwrap_or(100) as usize;
             assert!(found.next_cursor.is_empty() || found.entries.len() == max);
             keys.extend(found.entries.into_iter().map(|entry| entry.key));
@@ -207,7 +207,7 @@ proptest! {
             let query = Query { filter: tree.filter(), sort, limit: Some(limit), offset, ..Query::default() };
             let (keys, explanation) = kv.pages(&query);
             prop_assert_eq!(&keys, &expected[expected.len().min(offset as usize)..], "{:?} {:?}", query, explanation);
-            prop_assert_eq!(count(&kv.0.view(9), NAMESPACE, &query.filter).unwrap(), expected.len() as u64);
+            prop_assert_eq!(count(&kv.0.view(9), NAMESPACE, &query.filter, "").unwrap(), expected.len() as u64);
             prop_assert!(explanation.building.is_empty());
         }
     }
@@ -228,7 +228,7 @@ fn explained(kv: &Kv, filter: &str, sort: &[&str], limit: u32) -> Explanation {
     });
     let query =
         Query { filter: Filter::parse(filter).unwrap(), sort: sort.collect(), limit: Some(limit), ..Query::default() };
-    search(NAMESPACE, &query).unwrap().read(&kv.0.view(9)).unwrap().explanation
+    search(NAMESPACE, &query, "").unwrap().read(&kv.0.view(9)).unwrap().explanation
 }
 
 fn by(name: &str, fields: u32, ranges: u32, ordered: bool) -> Access {
@@ -313,9 +313,9 @@ fn a_sort_beyond_the_memory_limit_is_refused() {
         kv.set(&format!("k{n}"), Value::Json(format!("{{\"s\":\"{n}{large}\"}}")));
     }
     let query = |limit| Query { sort: vec![SortField::ascending("s")], limit: Some(limit), ..Query::default() };
-    let result = search(NAMESPACE, &query(100)).unwrap().read(&kv.0.view(9));
+    let result = search(NAMESPACE, &query(100), "").unwrap().read(&kv.0.view(9));
     assert!(matches!(result, Err(Error::Refused(why)) if why.contains("smaller limit")));
-    let found = search(NAMESPACE, &query(10)).unwrap().read(&kv.0.view(9)).unwrap();
+    let found = search(NAMESPACE, &query(10), "").unwrap().read(&kv.0.view(9)).unwrap();
     assert_eq!(found.entries.len(), limits::LIST_BYTES / limits::VALUE_BYTES, "a page fits into an answer");
     assert!(!found.next_cursor.is_empty());
 }
@@ -324,10 +324,10 @@ fn a_sort_beyond_the_memory_limit_is_refused() {
 fn cursors_and_sorts_are_checked() {
     let kv = numbers(5);
     let query = Query { limit: Some(1), sort: vec![SortField::ascending("n")], ..Query::default() };
-    let cursor = search(NAMESPACE, &query).unwrap().read(&kv.0.view(9)).unwrap().next_cursor;
+    let cursor = search(NAMESPACE, &query, "").unwrap().read(&kv.0.view(9)).unwrap().next_cursor;
     let next = Query { cursor: cursor.clone(), ..query.clone() };
-    assert_eq!(search(NAMESPACE, &next).unwrap().revision(), Some(9));
-    let field = |query: Query| match search(NAMESPACE, &query) {
+    assert_eq!(search(NAMESPACE, &next, "").unwrap().revision(), Some(9));
+    let field = |query: Query| match search(NAMESPACE, &query, "") {
         Err(Error::InvalidArgument { field, .. }) => field,
         other => panic!("{other:?}"),
     };
@@ -341,15 +341,15 @@ fn cursors_and_sorts_are_checked() {
         "sort[1]"
     );
     assert_eq!(field(Query { sort: vec![SortField::ascending("a"); 9], ..query.clone() }), "sort");
-    assert!(search("m", &next).is_err(), "of another namespace");
-    let older = search(NAMESPACE, &next).unwrap().read(&kv.0.view(8));
+    assert!(search("m", &next, "").is_err(), "of another namespace");
+    let older = search(NAMESPACE, &next, "").unwrap().read(&kv.0.view(8));
     assert!(matches!(older, Err(Error::InvalidArgument { field, .. }) if field == "cursor"));
     let forged = Cursor {
         revision: 9,
-        fingerprint: search(NAMESPACE, &query).unwrap().paging.fingerprint(),
+        fingerprint: search(NAMESPACE, &query, "").unwrap().paging.fingerprint(),
         position: "no".into(),
     };
-    let forged = search(NAMESPACE, &Query { cursor: forged.encode(), ..query }).unwrap().read(&kv.0.view(9));
+    let forged = search(NAMESPACE, &Query { cursor: forged.encode(), ..query }, "").unwrap().read(&kv.0.view(9));
     assert!(matches!(forged, Err(Error::InvalidArgument { field, .. }) if field == "cursor"));
 }
 

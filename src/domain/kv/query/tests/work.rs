@@ -78,7 +78,7 @@ fn a_count_by_an_index_reads_no_values_however_many_match() {
     ] {
         let (view, work) = watched(&kv);
         let filter = Filter::parse(filter).unwrap();
-        assert_eq!(super::count(&view, NAMESPACE, &filter).unwrap(), expected as u64, "{filter:?}");
+        assert_eq!(super::count(&view, NAMESPACE, &filter, "").unwrap(), expected as u64, "{filter:?}");
         assert_eq!(work.values.load(Relaxed), read, "{filter:?}");
     }
 }
@@ -88,7 +88,7 @@ fn read_batches_are_large_for_small_values_and_small_for_large_ones() {
     let sorted = |kv: &Kv| {
         let (view, work) = watched(kv);
         let query = Query { sort: vec![SortField::ascending("n")], limit: Some(10), ..Query::default() };
-        assert_eq!(search(NAMESPACE, &query).unwrap().read(&view).unwrap().entries.len(), 10);
+        assert_eq!(search(NAMESPACE, &query, "").unwrap().read(&view).unwrap().entries.len(), 10);
         (work.reads.load(Relaxed), work.batch_size.load(Relaxed))
     };
     let mut small = Kv::default();
@@ -105,6 +105,6 @@ fn read_batches_are_large_for_small_values_and_small_for_large_ones() {
     // A page that needs few values does not read many.
     let (view, work) = watched(&small);
     let query = Query { limit: Some(100), ..Query::default() };
-    assert_eq!(search(NAMESPACE, &query).unwrap().read(&view).unwrap().entries.len(), 100);
+    assert_eq!(search(NAMESPACE, &query, "").unwrap().read(&view).unwrap().entries.len(), 100);
     assert!(work.values.load(Relaxed) <= 128);
 }

@@ -14,7 +14,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use meshstore_platform::config::{self, Config, Flags, Settings};
+use meshstore_platform::config::{self, Config, Flags};
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
@@ -134,7 +134,7 @@ impl Layout {
         let node = config::Cluster::load(file).map_err(invalid)?.nodes.first().map(|node| node.id);
         // Address checks are skipped here, because each node performs them at startup.
         let flags = Flags { node, data_dir: Some(directory.into()), insecure: true, ..Flags::default() };
-        let config = Settings::load(file, &flags).map_err(invalid)?.config;
+        let config = Config::load(file, &flags).map_err(invalid)?;
         Ok(Self {
             directory: directory.into(),
             config_file: file.into(),

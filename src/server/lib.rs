@@ -36,7 +36,7 @@ use meshstore_etcd::dns;
 use meshstore_node::{Faults, Node, Running};
 use meshstore_platform::{
     Environment,
-    config::{Config, Settings},
+    config::Config,
     net, os,
     sabotage::Bug,
     security::{Callers, Security},
@@ -87,17 +87,6 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// cannot reuse the old thread's memory until that thread exits.
 const IDLE_THREAD_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// Runs a node until it is told to stop (SIGTERM, SIGINT) or is broken. After a fault that
-/// [`asks_for_rebuild`](Fault::asks_for_rebuild), the caller should run the node again in a new process.
-pub fn run(config: Config) -> Result<(), Fault> {
-    run_in(Environment::real(), config, Box::new(|_| {}))
-}
-
-/// Runs a node, as [`run`] does, in the given environment. `when_ready` is called when the node is ready for the first time.
-pub fn run_in(environment: Environment, config: Config, when_ready: WhenReady) -> Result<(), Fault> {
-    run_with_hooks(environment, config, Hooks::default(), when_ready)
-}
-
 /// Hooks through which `meshstore dev` and tests observe and control a node, in addition to its environment. A
 /// production node has none.
 #[derive(Clone, Default)]
@@ -111,26 +100,12 @@ pub struct Hooks {
     pub supervisor_url: Option<String>,
 }
 
-/// Runs a node, as [`run_in`] does, with hooks.
-pub fn run_with_hooks(
-    environment: Environment,
-    config: Config,
-    hooks: Hooks,
-    when_ready: WhenReady,
-) -> Result<(), Fault> {
-    run_with_settings(environment, config.into(), hooks, when_ready)
-}
-
-/// Runs a node, as [`run_with_hooks`] does, with the settings that a [`Config`] cannot hold.
-pub fn run_with_settings(
-    environment: Environment,
-    settings: Settings,
-    hooks: Hooks,
-    when_ready: WhenReady,
-) -> Result<(), Fault> {
+/// Runs a node until it is told to stop (SIGTERM, SIGINT) or is broken. `when_ready` is called when the node is ready for the first
+/// time. After a fault that [`asks_for_rebuild`](Fault::asks_for_rebuild), the caller should run the node again in a new process.
+pub fn run(environment: Environment, config: Config, hooks: Hooks, when_ready: WhenReady) -> Result<(), Fault> {
     net::raise_file_limit();
     // Only a node that runs in its own process detects the machine's memory, so simulations do not depend on it.
-    let settings = settings.with_detected_memory(os::memory_limit());
+    let config = config.with_detected_memory(os::memory_limit());
     let runtime = |name: &str, threads: usize| {
         tokio::runtime::Builder::new_multi_thread()
             .worker_threads(threads)
@@ -149,7 +124,7 @@ pub fn run_with_settings(
         stop_signal().await;
         supervisor::notify_stopping();
     };
-    let result = clients.block_on(serve_with(http, environment, settings, hooks, raft.handle().clone(), stop));
+    let result = clients.block_on(serve_with(http, environment, config, hooks, raft.handle().clone(), stop));
     clients.shutdown_timeout(Duration::from_secs(1));
     raft.shutdown_timeout(Duration::from_secs(1));
     result
@@ -179,19 +154,19 @@ pub async fn serve(
     raft: Handle,
     stop: impl Future<Output = ()>,
 ) -> Result<(), Fault> {
-    serve_with(Http::new(), environment, config.into(), Hooks { observer, ..Hooks::default() }, raft, stop).await
+    serve_with(Http::new(), environment, config, Hooks { observer, ..Hooks::default() }, raft, stop).await
 }
 
 async fn serve_with(
     http: Http,
     environment: Environment,
-    settings: Settings,
+    config: Config,
     hooks: Hooks,
     raft: Handle,
     stop: impl Future<Output = ()>,
 ) -> Result<(), Fault> {
     let (keep_serving, stop_requested) = oneshot::channel();
-    let mut serving = serve_boxed(http, environment, settings, hooks, raft, stop_requested);
+    let mut serving = serve_boxed(http, environment, config, hooks, raft, stop_requested);
     tokio::select! {
         biased;
         () = stop => drop(keep_serving),
@@ -204,27 +179,25 @@ async fn serve_with(
 fn serve_boxed(
     http: Http,
     environment: Environment,
-    settings: Settings,
+    config: Config,
     hooks: Hooks,
     raft: Handle,
     stop: oneshot::Receiver<()>,
 ) -> BoxFuture<'static, Result<(), Fault>> {
-    Box::pin(serve_until(http, environment, settings, hooks, raft, stop))
+    Box::pin(serve_until(http, environment, config, hooks, raft, stop))
 }
 
 async fn serve_until(
     http: Http,
     environment: Environment,
-    mut settings: Settings,
+    mut config: Config,
     hooks: Hooks,
     raft: Handle,
     mut stop: oneshot::Receiver<()>,
 ) -> Result<(), Fault> {
-    let memory = settings.fit_to_memory();
+    let memory = config.fit_to_memory();
     let faults = Faults::default();
-    let networks = Arc::new(Networks::open(&environment, &settings)?);
-    let dns_zone = settings.dns_zone().map(str::to_owned);
-    let config = settings.config;
+    let networks = Arc::new(Networks::open(&environment, &config)?);
     let backups = Backups::default();
     let schedule = Schedule::new(&environment, &config, backups.clone())?;
     // These tasks are cancelled when this function returns.
@@ -271,7 +244,7 @@ async fn serve_until(
         background.spawn(security.follow_issuers(config.data_dir.clone()));
     }
     start_leader_jobs(&running.node, config.cluster.audit);
-    let publish = match dns_zone {
+    let publish = match config.dns_zone.clone() {
         Some(zone) => Upkeep::of_services(move |view, meshes| dns::reconcile(view, meshes, Some(&zone))),
         // An earlier leader may have had a zone.
         None => Upkeep::once(|view, meshes| dns::reconcile(view, meshes, None)),
@@ -384,9 +357,9 @@ struct Networks {
 }
 
 impl Networks {
-    fn open(environment: &Environment, settings: &Settings) -> Result<Self, Fault> {
+    fn open(environment: &Environment, config: &Config) -> Result<Self, Fault> {
         let plain = || environment.clone();
-        let Some(security) = Security::from_settings(settings, &environment.clock)? else {
+        let Some(security) = Security::from_config(config, &environment.clock)? else {
             return Ok(Self {
                 security: None,
                 authority: OnceLock::new(),
@@ -395,7 +368,7 @@ impl Networks {
                 http: plain(),
             });
         };
-        let is_https = settings.config.tls.as_ref().is_some_and(|tls| tls.http);
+        let is_https = config.tls.as_ref().is_some_and(|tls| tls.http);
         let with_tls = |callers| Environment { net: security.net(&environment.net, callers), ..plain() };
         Ok(Self {
             clients: with_tls(Callers::Clients),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use meshstore_platform::config::{Flags, Invalid, Settings};
+use meshstore_platform::config::{Config, Flags, Invalid};
 
 use super::read;
 
@@ -64,7 +64,7 @@ impl Table {
     }
 
     /// Parses a file that has one more line in this table.
-    fn parse_with(&self, line: &str) -> Result<Settings, Invalid> {
+    fn parse_with(&self, line: &str) -> Result<Config, Invalid> {
         // With their defaults, these two tables exclude each other.
         let last = if self.name() == "backup" { "[backup]\nplace = 'b'" } else { "[encryption]\nkey_file = 'k'" };
         let text = format!("{MINIMAL}{last}");
@@ -73,8 +73,8 @@ impl Table {
     }
 }
 
-fn parse(text: &str) -> Result<Settings, Invalid> {
-    Settings::parse(text, "cluster.toml".as_ref(), &Flags::default())
+fn parse(text: &str) -> Result<Config, Invalid> {
+    Config::parse(text, "cluster.toml".as_ref(), &Flags::default())
 }
 
 fn documented() -> Vec<Table> {

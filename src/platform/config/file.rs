@@ -13,13 +13,13 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::{
-    Address, AuthSettings, Cluster, Console, Engine, Invalid, Limits, Node, Raft, Storage, Tls,
+    Address, Cluster, Console, Engine, Invalid, Limits, Node, Raft, Storage, Tls,
     backup::{self, BackupTable},
     console::{self, ConsoleTable},
     cors::{self, CorsTable},
     encryption::{self, Encryption, EncryptionTable},
     etcd::{self, Etcd, EtcdTable},
-    memory::{MIN_LIMIT_MIB, MemorySettings, MemoryShares},
+    memory::{MIN_LIMIT_MIB, MemoryShares, MemorySizing},
     syntax,
     tls::{self, AuthTable, TlsTable},
 };
@@ -29,7 +29,6 @@ use crate::os::{MemoryLimit, MemorySource};
 pub(super) struct ParsedFile {
     pub(super) cluster: Cluster,
     pub(super) tls: Option<Tls>,
-    pub(super) auth: AuthSettings,
     pub(super) origins: Vec<String>,
     pub(super) console: Console,
     pub(super) audits_etcd: bool,
@@ -37,7 +36,7 @@ pub(super) struct ParsedFile {
     pub(super) dns_zone: Option<String>,
     pub(super) encryption: Option<Encryption>,
     pub(super) memory_bytes: usize,
-    pub(super) memory: MemorySettings,
+    pub(super) memory: MemorySizing,
     pub(super) address_spans: AddressSpans,
 }
 
@@ -192,7 +191,6 @@ pub(super) fn read(text: &str, path: &Path) -> Result<ParsedFile, Invalid> {
     Ok(ParsedFile {
         cluster,
         tls,
-        auth: file.auth.as_ref().map(|table| table.settings(&source)).transpose()?.unwrap_or_default(),
         origins,
         console,
         audits_etcd: file.audit.etcd.unwrap_or(false),
@@ -241,10 +239,10 @@ fn memory_bytes(source: &Source<'_>, table: &LimitsTable) -> Result<usize, Inval
     Ok(usize::try_from(memory_mib << 20).unwrap_or(usize::MAX))
 }
 
-fn memory(source: &Source<'_>, storage: &StorageTable, limits: &LimitsTable) -> Result<MemorySettings, Invalid> {
+fn memory(source: &Source<'_>, storage: &StorageTable, limits: &LimitsTable) -> Result<MemorySizing, Invalid> {
     let setting = limits.node_memory_mib.as_ref();
     let limit_mib = source.number("node_memory_mib", setting, 0, MIN_LIMIT_MIB..16_777_217)?;
-    Ok(MemorySettings {
+    Ok(MemorySizing {
         limit: setting.map(|_| MemoryLimit { bytes: limit_mib << 20, source: MemorySource::Setting }),
         derives_cache: storage.cache_mib.is_none(),
         derives_memtable: storage.flush_mib.is_none(),

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Range, path::PathBuf};
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::{Invalid, IssuerSettings, Mapping, RequiredClaim, RuleSettings, file::Source, tls::file_path};
+use super::{Invalid, Mapping, file::Source, tls::file_path};
 use crate::security::jwt::{Algorithm, check_url};
 
 /// The maximum total size of an issuer's role names, in bytes. A forwarded call carries them in a header.
@@ -18,6 +18,8 @@ pub struct TrustDomain {
     pub name: String,
     /// The certificates of its CAs, in PEM or as a SPIFFE bundle in JSON.
     pub bundle: PathBuf,
+    /// Whether every CA in the bundle may sign for this domain, even if it also belongs to others.
+    pub shared_bundle: bool,
     /// The first rule that matches a SPIFFE ID applies.
     pub rules: Vec<Mapping>,
 }
@@ -37,6 +39,10 @@ pub struct JwtIssuer {
     pub token_file: Option<PathBuf>,
     /// The algorithms with which a token may be signed.
     pub algorithms: Vec<Algorithm>,
+    /// The accepted values of the header `typ`; if empty, any type except those of refresh tokens.
+    pub token_types: Vec<String>,
+    /// Whether an email address counts as verified if the token has no `email_verified`.
+    pub assume_email_verified: bool,
     /// The first rule that matches a token applies.
     pub rules: Vec<ClaimRule>,
     /// The claim that lists the caller's groups.
@@ -63,6 +69,19 @@ pub struct ClaimRule {
     pub claim: String,
     /// Maps the claim's value to the principal.
     pub mapping: Mapping,
+    /// The claims that the issuer's table or the rule itself requires.
+    pub required: Vec<RequiredClaim>,
+    /// Whether the claim is converted to lower case before it is matched.
+    pub lowercase: bool,
+}
+
+/// A claim that must have one of some values.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RequiredClaim {
+    /// The claim's name, or a JSON pointer.
+    pub claim: String,
+    /// The accepted values.
+    pub values: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -71,7 +90,7 @@ pub(super) struct SpiffeTable {
     pub(super) trust_domain: Spanned<String>,
     bundle: Spanned<String>,
     #[serde(default)]
-    pub(super) shared_bundle: bool,
+    shared_bundle: bool,
     rules: Vec<IdRuleTable>,
 }
 
@@ -145,28 +164,9 @@ impl Names {
     }
 }
 
-impl JwtTable {
-    /// Checks the settings that [`Reader::issuer`] leaves out.
-    pub(super) fn settings(&self, source: &Source<'_>) -> Result<IssuerSettings, Invalid> {
-        let token_types = self.token_type.as_ref().map(|setting| {
-            non_empty(setting.get_ref().to_vec())
-                .ok_or_else(|| source.invalid(&setting.span(), "token_type must not be empty"))
-        });
-        let mut rules = Vec::new();
-        for ClaimRuleTable { value, principal, require, lowercase, .. } in &self.rules {
-            if *lowercase && *value != value.to_ascii_lowercase() {
-                let rule = format!("with lowercase = true, the value {value:?} must be in lower case");
-                return Err(source.invalid(&principal.span(), rule));
-            }
-            let required = self.require.iter().chain(require).map(|(claim, setting)| required(source, claim, setting));
-            rules.push(RuleSettings { required: required.collect::<Result<_, _>>()?, lowercase: *lowercase });
-        }
-        Ok(IssuerSettings {
-            token_types: token_types.transpose()?.unwrap_or_default(),
-            assume_email_verified: self.assume_email_verified,
-            rules,
-        })
-    }
+fn token_types(source: &Source<'_>, table: &JwtTable) -> Result<Vec<String>, Invalid> {
+    let Some(setting) = &table.token_type else { return Ok(Vec::new()) };
+    non_empty(setting.get_ref().to_vec()).ok_or_else(|| source.invalid(&setting.span(), "token_type must not be empty"))
 }
 
 fn required(source: &Source<'_>, claim: &str, setting: &Spanned<RequiredValues>) -> Result<RequiredClaim, Invalid> {
@@ -219,7 +219,8 @@ impl<'a> Reader<'a> {
             }
             rules.push(self.mapping(&owner, id.get_ref(), principal, *shared)?);
         }
-        Ok(TrustDomain { name: name.clone(), bundle: file_path(self.source, "bundle", &table.bundle)?, rules })
+        let bundle = file_path(self.source, "bundle", &table.bundle)?;
+        Ok(TrustDomain { name: name.clone(), bundle, shared_bundle: table.shared_bundle, rules })
     }
 
     pub(super) fn issuer(&mut self, table: &JwtTable) -> Result<JwtIssuer, Invalid> {
@@ -242,14 +243,7 @@ impl<'a> Reader<'a> {
             Some(setting) => setting.get_ref().clone(),
             None => Algorithm::ALL.into(),
         };
-        let mut rules = Vec::new();
-        for ClaimRuleTable { claim, value, principal, shared, .. } in &table.rules {
-            if principal.get_ref().starts_with("node/") {
-                return Err(source.invalid(&principal.span(), "a token cannot name a node: nodes have certificates"));
-            }
-            let mapping = self.mapping(&owner, value, principal, *shared)?;
-            rules.push(ClaimRule { claim: claim.clone().unwrap_or_else(|| "sub".into()), mapping });
-        }
+        let rules = table.rules.iter().map(|rule| self.claim_rule(&owner, table, rule)).collect::<Result<_, _>>()?;
         Ok(JwtIssuer {
             issuer: issuer.clone(),
             audiences,
@@ -257,9 +251,31 @@ impl<'a> Reader<'a> {
             ca: table.ca.as_ref().map(|path| file_path(source, "ca", path)).transpose()?,
             token_file: table.token_file.as_ref().map(|path| file_path(source, "token_file", path)).transpose()?,
             algorithms,
+            token_types: token_types(source, table)?,
+            assume_email_verified: table.assume_email_verified,
             rules,
             groups_claim: table.groups_claim.clone().unwrap_or_else(|| "groups".into()),
             roles: roles(source, table)?,
+        })
+    }
+
+    fn claim_rule(&mut self, owner: &str, issuer: &JwtTable, table: &ClaimRuleTable) -> Result<ClaimRule, Invalid> {
+        let source = self.source;
+        let ClaimRuleTable { claim, value, principal, shared, require, lowercase } = table;
+        if principal.get_ref().starts_with("node/") {
+            return Err(source.invalid(&principal.span(), "a token cannot name a node: nodes have certificates"));
+        }
+        let mapping = self.mapping(owner, value, principal, *shared)?;
+        if *lowercase && *value != value.to_ascii_lowercase() {
+            let rule = format!("with lowercase = true, the value {value:?} must be in lower case");
+            return Err(source.invalid(&principal.span(), rule));
+        }
+        let required = issuer.require.iter().chain(require).map(|(claim, setting)| required(source, claim, setting));
+        Ok(ClaimRule {
+            claim: claim.clone().unwrap_or_else(|| "sub".into()),
+            mapping,
+            required: required.collect::<Result<_, _>>()?,
+            lowercase: *lowercase,
         })
     }
 

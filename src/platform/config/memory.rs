@@ -5,7 +5,7 @@
 
 use meshstore_api::limits;
 
-use super::Settings;
+use super::Config;
 use crate::os::MemoryLimit;
 
 const MIB: usize = 1 << 20;
@@ -14,10 +14,9 @@ pub(super) const MIN_LIMIT_MIB: u64 = 128;
 /// The minimum budget for calls. It fits the largest aggregation, however low the memory limit is.
 const MIN_CALL_BYTES: usize = 64 * MIB;
 
-/// The file's memory settings, beyond the values in the [`Config`](super::Config). By default no size is derived from
-/// the limit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct MemorySettings {
+/// Which sizes are derived from the memory limit: those that the file leaves unset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemorySizing {
     /// `node_memory_mib`, or else the detected limit.
     pub(super) limit: Option<MemoryLimit>,
     pub(super) derives_cache: bool,
@@ -74,42 +73,43 @@ impl Default for MemoryShares {
     }
 }
 
-impl Settings {
+impl Config {
     /// Uses the limit of the container or machine, unless `node_memory_mib` is set.
     pub fn with_detected_memory(mut self, detected: Option<MemoryLimit>) -> Self {
         self.memory.limit = self.memory.limit.or(detected);
         self
     }
 
-    /// Derives the sizes that the file leaves unset from the memory limit, if one is known. Writes them into the
-    /// [`Config`](super::Config), and logs and returns the effective shares.
+    /// Derives the sizes that the file leaves unset from the memory limit, if one is known. Logs and returns the effective shares.
     pub fn fit_to_memory(&mut self) -> MemoryShares {
-        let limit = self.memory.limit;
-        let derived = limit.map_or_else(MemoryShares::default, |limit| MemoryShares::of(limit.bytes));
-        let config = &mut self.config;
+        let Some(limit) = self.memory.limit else { return self.shares(MemoryShares::default()) };
+        let derived = MemoryShares::of(limit.bytes);
         if self.memory.derives_cache {
-            config.cluster.storage.cache_bytes = derived.cache_bytes as u64;
+            self.cluster.storage.cache_bytes = derived.cache_bytes as u64;
         }
         if self.memory.derives_memtable {
-            config.cluster.storage.flush_bytes = derived.memtable_bytes as u64;
+            self.cluster.storage.flush_bytes = derived.memtable_bytes as u64;
         }
         if self.memory.derives_watches {
-            config.cluster.limits.watch_bytes = derived.watch_bytes;
+            self.cluster.limits.watch_bytes = derived.watch_bytes;
         }
         if self.memory.derives_calls {
-            config.memory_bytes = derived.call_bytes;
+            self.memory_bytes = derived.call_bytes;
         }
-        let shares = MemoryShares {
-            cache_bytes: usize::try_from(config.cluster.storage.cache_bytes).unwrap_or(usize::MAX),
-            memtable_bytes: usize::try_from(config.cluster.storage.flush_bytes).unwrap_or(usize::MAX),
-            watch_bytes: config.cluster.limits.watch_bytes,
-            call_bytes: config.memory_bytes,
-            ..derived
-        };
-        if let Some(limit) = limit {
-            log(limit, &shares);
-        }
+        let shares = self.shares(derived);
+        log(limit, &shares);
         shares
+    }
+
+    /// The sizes of this configuration, and those of `derived` that have no setting.
+    fn shares(&self, derived: MemoryShares) -> MemoryShares {
+        MemoryShares {
+            cache_bytes: usize::try_from(self.cluster.storage.cache_bytes).unwrap_or(usize::MAX),
+            memtable_bytes: usize::try_from(self.cluster.storage.flush_bytes).unwrap_or(usize::MAX),
+            watch_bytes: self.cluster.limits.watch_bytes,
+            call_bytes: self.memory_bytes,
+            ..derived
+        }
     }
 }
 

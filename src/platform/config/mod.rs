@@ -1,5 +1,4 @@
-//! `cluster.toml`, environment and flags, read once into one validated [`Config`], which is passed down by value. A
-//! node starts from [`Settings`], which holds the `Config` and the settings that it has no field for.
+//! `cluster.toml`, environment and flags, read once into one validated [`Config`], which is passed down by value.
 //!
 //! What must be equal on all nodes ([`Cluster`]: storage, Raft timing, the nodes and their addresses) is separate from
 //! what differs (which node this process is, and where its data is). The file describes the whole cluster, so every
@@ -18,7 +17,6 @@ mod file;
 mod identities;
 mod mapping;
 mod memory;
-mod settings;
 pub(crate) mod syntax;
 mod tls;
 
@@ -34,12 +32,10 @@ pub use backup::Backup;
 pub use console::{Console, Oidc};
 pub use encryption::{Encryption, MasterKeySource};
 pub use etcd::Etcd;
-pub use identities::{ClaimRule, JwtIssuer, KeySource, TrustDomain};
+pub use identities::{ClaimRule, JwtIssuer, KeySource, RequiredClaim, TrustDomain};
 pub use mapping::Mapping;
-pub use memory::MemoryShares;
+pub use memory::{MemoryShares, MemorySizing};
 use meshstore_api::model::{audit::Rules, text_file};
-pub use settings::Settings;
-pub(crate) use settings::{AuthSettings, IssuerSettings, RequiredClaim, RuleSettings};
 pub use tls::Tls;
 
 /// The default log filter. openraft warns of every heartbeat to a node that is down; the status already reports that.
@@ -77,8 +73,12 @@ pub struct Config {
     pub audits_etcd: bool,
     /// Settings of etcd's API.
     pub etcd: Etcd,
+    /// The DNS zone in which the services of meshes are published, if they are.
+    pub dns_zone: Option<String>,
     /// The memory that all calls on this node may hold, in bytes.
     pub memory_bytes: usize,
+    /// Which sizes [`Config::fit_to_memory`] derives, and from which limit.
+    pub memory: MemorySizing,
     /// What the console may do.
     pub console: Console,
     /// What is logged, and how.
@@ -244,15 +244,9 @@ impl Config {
     /// Merges the text of a file with the flags. `path` is for messages, and relative data directories in
     /// the file are relative to its directory.
     ///
-    /// Errors: the first rule that is broken, with file and line; a setting that this type has no field for.
+    /// Errors: the first rule that is broken, with file and line.
     pub fn parse(text: &str, path: &Path, flags: &Flags) -> Result<Self, Invalid> {
-        let settings = Settings::parse(text, path, flags)?;
-        let Some(name) = settings.unsupported_by_config() else { return Ok(settings.config) };
-        let rule = format!("Config cannot hold the setting {name}: remove it, or run the node with `meshstore serve`");
-        Err(Invalid::at(path, None, rule))
-    }
-
-    fn from_file(file: file::ParsedFile, text: &str, path: &Path, flags: &Flags) -> Result<Self, Invalid> {
+        let file = file::read(text, path)?;
         let mut cluster = file.cluster;
         let node = select_node(&cluster.nodes, path, flags)?;
         let join = join_addresses(flags)?;
@@ -298,7 +292,9 @@ impl Config {
             console: file.console,
             audits_etcd: file.audits_etcd,
             etcd: file.etcd,
+            dns_zone: file.dns_zone,
             memory_bytes: file.memory_bytes,
+            memory: file.memory,
             retires: true,
             encryption,
             data_dir,

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::{
-    AuthSettings, Invalid, JwtIssuer, KeySource, TrustDomain,
+    Invalid, JwtIssuer, KeySource, TrustDomain,
     file::Source,
     identities::{JwtTable, Reader, SpiffeTable},
 };
@@ -32,6 +32,8 @@ pub struct Tls {
     pub http: bool,
     /// Whether clients may use TLS 1.2, which older etcd clients need. Connections between nodes never use it.
     pub allow_1_2: bool,
+    /// Whether a certificate that names hosts is identified by its common name.
+    pub common_names: bool,
     /// The trust domains whose certificates are accepted.
     pub spiffe: Vec<TrustDomain>,
     /// The issuers whose tokens are accepted.
@@ -57,19 +59,6 @@ pub(super) struct AuthTable {
     spiffe: Vec<SpiffeTable>,
     #[serde(default)]
     jwt: Vec<JwtTable>,
-}
-
-impl AuthTable {
-    /// Checks the settings that [`read`] leaves out.
-    pub(super) fn settings(&self, source: &Source<'_>) -> Result<AuthSettings, Invalid> {
-        let shared_bundles = self.spiffe.iter().filter(|table| table.shared_bundle);
-        let issuers = self.jwt.iter().map(|table| Ok((table.issuer.get_ref().clone(), table.settings(source)?)));
-        Ok(AuthSettings {
-            common_names: self.common_names.as_ref().is_some_and(|setting| *setting.get_ref()),
-            shared_bundles: shared_bundles.map(|table| table.trust_domain.get_ref().clone()).collect(),
-            issuers: issuers.collect::<Result<_, Invalid>>()?,
-        })
-    }
 }
 
 /// Checks both tables, and returns the paths as they are written.
@@ -112,6 +101,7 @@ pub(super) fn read(
         tokens,
         http: tls.http.unwrap_or(false),
         allow_1_2: tls.allow_1_2.unwrap_or(false),
+        common_names: auth.common_names.as_ref().is_some_and(|setting| *setting.get_ref()),
         spiffe,
         jwt,
     }))

@@ -26,11 +26,7 @@ use super::{
     spiffe::trust_domain_of,
     trust::{CallerVerifier, Trust},
 };
-use crate::{
-    Clock,
-    config::{AuthSettings, Tls},
-    net::Certified,
-};
+use crate::{Clock, config::Tls, net::Certified};
 
 /// Prefix of a principal among a certificate's alternative names.
 pub(super) const SCHEME: &str = "meshstore://";
@@ -71,14 +67,8 @@ pub(super) struct Credentials {
 
 impl Credentials {
     /// Checks that the files belong together, and to this node. Errors: what is wrong.
-    pub(super) fn new(
-        pem: &Pem,
-        node: u64,
-        clock: &Arc<dyn Clock>,
-        files: &Tls,
-        auth: &AuthSettings,
-    ) -> Result<Self, String> {
-        let trust = Arc::new(Trust::new(pem, &files.spiffe, auth)?);
+    pub(super) fn new(pem: &Pem, node: u64, clock: &Arc<dyn Clock>, files: &Tls) -> Result<Self, String> {
+        let trust = Arc::new(Trust::new(pem, files)?);
         let chain: Vec<CertificateDer<'static>> = certificates(&pem.cert)?;
         check_unencrypted(pem.key.as_bytes()).map_err(|rule| format!("the key {rule}"))?;
         let key = PrivateKeyDer::from_pem_slice(pem.key.as_bytes())

@@ -59,14 +59,13 @@ use self::{
 };
 use crate::{
     Clock, Net,
-    config::{AuthSettings, Settings, Tls},
+    config::{Config, Tls},
     net::{Certified, Proof},
 };
 
 /// The security state of a node with TLS.
 pub struct Security {
     files: Tls,
-    auth: AuthSettings,
     node: u64,
     clock: Arc<dyn Clock>,
     credentials: ArcSwap<Credentials>,
@@ -82,36 +81,24 @@ pub struct Security {
 }
 
 impl Security {
-    /// Reads the files of a node. Errors: a fault that names the file and its problem.
-    pub fn open(files: &Tls, node: u64, clock: &Arc<dyn Clock>) -> std::result::Result<Arc<Self>, Fault> {
-        Self::open_with(files, &AuthSettings::default(), node, clock)
+    /// Reads the files that a node's configuration names; `None` if it has no TLS. Errors: a fault that names the file and its problem.
+    pub fn from_config(config: &Config, clock: &Arc<dyn Clock>) -> std::result::Result<Option<Arc<Self>>, Fault> {
+        config.tls.as_ref().map(|files| Self::open(files, config.node.id, clock)).transpose()
     }
 
-    /// Like [`open`](Self::open), with all settings of a node; `None` if it has no TLS.
-    pub fn from_settings(settings: &Settings, clock: &Arc<dyn Clock>) -> std::result::Result<Option<Arc<Self>>, Fault> {
-        let Settings { config, auth, .. } = settings;
-        config.tls.as_ref().map(|files| Self::open_with(files, auth, config.node.id, clock)).transpose()
-    }
-
-    fn open_with(
-        files: &Tls,
-        auth: &AuthSettings,
-        node: u64,
-        clock: &Arc<dyn Clock>,
-    ) -> std::result::Result<Arc<Self>, Fault> {
+    fn open(files: &Tls, node: u64, clock: &Arc<dyn Clock>) -> std::result::Result<Arc<Self>, Fault> {
         let contents = FileContents::read(files);
         let to_fault = |reason: &str| Fault::new(format!("TLS cannot be used: {reason}"));
-        let credentials = contents.parse_credentials(files, auth, node, clock).map_err(|reason| to_fault(&reason))?;
+        let credentials = contents.parse_credentials(files, node, clock).map_err(|reason| to_fault(&reason))?;
         let tokens = contents.parse_tokens(files).map_err(|reason| to_fault(&reason))?;
         Ok(Arc::new(Self {
             files: files.clone(),
-            auth: auth.clone(),
             node,
             clock: Arc::clone(clock),
             credentials: ArcSwap::from_pointee(credentials),
             tokens: ArcSwap::from_pointee(tokens),
             new_tokens: watch::Sender::new(()),
-            issuers: Issuers::open(&files.jwt, auth, clock).map_err(Fault::new)?,
+            issuers: Issuers::open(&files.jwt, clock).map_err(Fault::new)?,
             generation: watch::Sender::new(0),
             early_reload: Arc::default(),
             contents: Mutex::new(contents),

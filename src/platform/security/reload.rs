@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     Clock,
-    config::{AuthSettings, Tls, TrustDomain},
+    config::{Tls, TrustDomain},
 };
 
 /// How often the files are read.
@@ -97,7 +97,7 @@ impl Security {
         if *pem == self.credentials().pem {
             return Ok(false);
         }
-        self.credentials.store(Arc::new(parse_credentials(pem, &self.files, &self.auth, self.node, &self.clock)?));
+        self.credentials.store(Arc::new(parse_credentials(pem, &self.files, self.node, &self.clock)?));
         self.generation.send_modify(|generation| *generation += 1);
         Ok(true)
     }
@@ -207,11 +207,10 @@ impl FileContents {
     pub(super) fn parse_credentials(
         &self,
         files: &Tls,
-        auth: &AuthSettings,
         node: u64,
         clock: &Arc<dyn Clock>,
     ) -> Result<Credentials, String> {
-        parse_credentials(self.pem.as_ref().map_err(Clone::clone)?, files, auth, node, clock)
+        parse_credentials(self.pem.as_ref().map_err(Clone::clone)?, files, node, clock)
     }
 
     pub(super) fn parse_tokens(&self, files: &Tls) -> Result<Tokens, String> {
@@ -220,14 +219,8 @@ impl FileContents {
     }
 }
 
-fn parse_credentials(
-    pem: &Pem,
-    files: &Tls,
-    auth: &AuthSettings,
-    node: u64,
-    clock: &Arc<dyn Clock>,
-) -> Result<Credentials, String> {
-    Credentials::new(pem, node, clock, files, auth).map_err(|reason| {
+fn parse_credentials(pem: &Pem, files: &Tls, node: u64, clock: &Arc<dyn Clock>) -> Result<Credentials, String> {
+    Credentials::new(pem, node, clock, files).map_err(|reason| {
         let ca = files.authority().map(|ca| format!("ca {}, ", ca.display())).unwrap_or_default();
         format!("{reason} ({ca}cert {}, key {})", files.cert.display(), files.key.display())
     })

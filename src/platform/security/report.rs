@@ -40,7 +40,7 @@ impl Security {
     /// Validates the most recently read file contents as at startup. The node may still use earlier ones.
     pub(super) fn check_files(&self) -> Result<(), String> {
         let contents = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
-        contents.parse_credentials(&self.files, &self.auth, self.node, &self.clock)?;
+        contents.parse_credentials(&self.files, self.node, &self.clock)?;
         contents.parse_tokens(&self.files).map(drop)
     }
 }

@@ -91,6 +91,7 @@ impl TestPki {
             tokens: Some(self.path("tokens.toml")),
             http: false,
             allow_1_2: false,
+            common_names: false,
             spiffe: Vec::new(),
             jwt: Vec::new(),
         }

@@ -27,7 +27,7 @@ use super::{
     spiffe::{self, trust_domain_of},
 };
 use crate::{
-    config::{AuthSettings, TrustDomain},
+    config::{Tls, TrustDomain},
     net::Certified,
 };
 
@@ -72,12 +72,12 @@ impl Anchors {
 }
 
 impl Trust {
-    pub(super) fn new(pem: &Pem, domains: &[TrustDomain], auth: &AuthSettings) -> Result<Self, String> {
+    pub(super) fn new(pem: &Pem, tls: &Tls) -> Result<Self, String> {
         let ca = pem.ca.as_ref().map(|ca| Anchors::parse("ca", ca)).transpose()?;
-        let bundles = anchors_by_domain(domains, &pem.bundles, auth)?;
+        let bundles = anchors_by_domain(&tls.spiffe, &pem.bundles)?;
         let hints = ca.iter().chain(bundles.values()).flat_map(|anchors| anchors.roots.subjects()).collect();
         let algorithms = ring::default_provider().signature_verification_algorithms;
-        Ok(Self { ca, bundles, domains: domains.into(), common_names: auth.common_names, hints, algorithms })
+        Ok(Self { ca, bundles, domains: tls.spiffe.clone(), common_names: tls.common_names, hints, algorithms })
     }
 
     /// Verifies the chain of a client or a node. The name of an SVID is its SPIFFE ID. Errors: a text that completes a sentence
@@ -143,11 +143,7 @@ impl Trust {
 }
 
 /// The CAs of each trust domain. `files` has the content of their bundles, in the same order.
-fn anchors_by_domain(
-    domains: &[TrustDomain],
-    files: &[String],
-    auth: &AuthSettings,
-) -> Result<BTreeMap<String, Anchors>, String> {
+fn anchors_by_domain(domains: &[TrustDomain], files: &[String]) -> Result<BTreeMap<String, Anchors>, String> {
     let file_name = |domain: &TrustDomain| format!("bundle {}", domain.bundle.display());
     let bundles = domains.iter().zip(files).map(|(domain, pem)| Ok((domain, Bundle::parse(&file_name(domain), pem)?)));
     let bundles: Vec<_> = bundles.collect::<Result<_, String>>()?;
@@ -156,8 +152,7 @@ fn anchors_by_domain(
         let name = &domain.name;
         let file = file_name(domain);
         let others = bundles.iter().filter(|(other, _)| other.name != *name).map(|(_, bundle)| bundle);
-        let domain_certs =
-            if auth.shared_bundles.contains(name) { Some(bundle.all()) } else { bundle.of_domain(name, others) };
+        let domain_certs = if domain.shared_bundle { Some(bundle.all()) } else { bundle.of_domain(name, others) };
         let domain_certs = domain_certs.ok_or_else(|| {
             format!(
                 "the {file} mixes the CAs of several trust domains, and none of them names spiffe://{name}: give {name} \

@@ -8,7 +8,7 @@ use std::{
 };
 
 use meshstore_platform::{
-    config::{Config, Engine, Flags, MemoryShares, Settings},
+    config::{Config, Engine, Flags, MemoryShares},
     os::{MemoryLimit, MemorySource},
 };
 
@@ -67,10 +67,9 @@ fn the_shipped_file_is_valid_for_each_node_and_shows_the_defaults() {
 /// The configuration and the shares of a node in a container of this size.
 fn fitted(text: &str, container_mib: u64) -> (Config, MemoryShares) {
     let detected = MemoryLimit { bytes: container_mib << 20, source: MemorySource::ControlGroup };
-    let settings = Settings::parse(text, Path::new("some/cluster.toml"), &flags()).unwrap();
-    let mut settings = settings.with_detected_memory(Some(detected));
-    let shares = settings.fit_to_memory();
-    (settings.config, shares)
+    let mut config = parse(text, &flags()).unwrap().with_detected_memory(Some(detected));
+    let shares = config.fit_to_memory();
+    (config, shares)
 }
 
 /// `cache_mib`, `flush_mib`, `watch_mib` and `memory_mib`.
@@ -84,7 +83,8 @@ fn sizes_mib(Config { cluster, memory_bytes, .. }: &Config) -> [u64; 4] {
 fn unset_sizes_are_derived_from_the_memory_limit() {
     let unfitted = parse(FILE, &flags()).unwrap();
     assert_eq!(sizes_mib(&unfitted), [64, 64, 64, 1_024]);
-    assert_eq!(fitted(FILE, 2_048), (unfitted.clone(), MemoryShares::default()));
+    let (large, shares) = fitted(FILE, 2_048);
+    assert_eq!((sizes_mib(&large), shares), (sizes_mib(&unfitted), MemoryShares::default()));
     assert_eq!(sizes_mib(&fitted(FILE, 512).0), [32, 32, 16, 153]);
     let (small, shares) = fitted(FILE, 256);
     assert_eq!((sizes_mib(&small), shares.log_tail_bytes), ([16, 16, 8, 64], 4 << 20));
@@ -93,14 +93,7 @@ fn unset_sizes_are_derived_from_the_memory_limit() {
     let explicit = FILE.replace("# cache_mib", "cache_mib").replace("# memory_mib", "memory_mib");
     assert_eq!(sizes_mib(&fitted(&explicit, 256).0), [64, 16, 8, 1_024]);
     let overridden = FILE.replace("# node_memory_mib", "node_memory_mib");
-    assert_eq!(fitted(&overridden, 256).0, unfitted);
-    assert!(parse(&overridden, &flags()).unwrap_err().contains("cannot hold the setting node_memory_mib"));
-
-    // A program that builds its own `Config` gets the sizes that are in it.
-    let detected = MemoryLimit { bytes: 256 << 20, source: MemorySource::Machine };
-    let mut settings = Settings::from(unfitted.clone()).with_detected_memory(Some(detected));
-    settings.fit_to_memory();
-    assert_eq!(settings.config, unfitted);
+    assert_eq!(sizes_mib(&fitted(&overridden, 256).0), sizes_mib(&unfitted));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use meshstore_platform::config::{Cluster, Config, Flags};
+use meshstore_platform::config::Cluster;
 
 use super::assert_outcomes;
 
@@ -54,25 +54,6 @@ fn a_config_error_is_reported_with_its_line() {
             "give each an issuer of its own",
         ),
         ("tls =", "# tls =", "c:9: tokens need [tls]"),
-    ];
-    assert_outcomes(cases.map(|(from, to, expected)| (outcome(VALID_CONFIG.replace(from, to)), expected)));
-}
-
-/// A node that ran without such a setting would admit callers whom the file excludes.
-#[test]
-fn the_released_type_refuses_settings_that_it_would_lose() {
-    let flags = Flags { data_dir: Some("d".into()), insecure: true, ..Flags::default() };
-    let outcome = |text: String| {
-        Config::parse(&text, Path::new("c"), &flags).map_or_else(|error| error.to_string(), |_| "accepted".into())
-    };
-    let cases = [
-        ("audience", "audience", "accepted"),
-        ("audience", "require = { hd = 'a' }\naudience", "cannot hold the setting require"),
-        ("audience", "token_type = 'at+jwt'\naudience", "cannot hold the setting token_type"),
-        ("audience", "assume_email_verified = true\naudience", "cannot hold the setting assume_email_verified"),
-        ("'{name}'", "'{name}', lowercase = true", "cannot hold the setting lowercase"),
-        ("bundle", "shared_bundle = true\nbundle", "cannot hold the setting shared_bundle"),
-        ("[[auth.spiffe]]", "[auth]\ncommon_names = true\n[[auth.spiffe]]", "cannot hold the setting common_names"),
     ];
     assert_outcomes(cases.map(|(from, to, expected)| (outcome(VALID_CONFIG.replace(from, to)), expected)));
 }

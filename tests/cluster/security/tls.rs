@@ -84,8 +84,8 @@ impl Secured {
     pub fn security(&self) -> Arc<Security> {
         let node = &self.cluster.nodes[0];
         let flags = Flags { node: Some(1), data_dir: Some(node.data.clone()), ..Flags::default() };
-        let settings = config::Settings::load(&node.toml, &flags).unwrap();
-        Security::from_settings(&settings, &Environment::real().clock).unwrap().unwrap()
+        let config = config::Config::load(&node.toml, &flags).unwrap();
+        Security::from_config(&config, &Environment::real().clock).unwrap().unwrap()
     }
 
     pub async fn start(count: u64) -> Self {

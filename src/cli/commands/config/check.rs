@@ -4,7 +4,7 @@ use std::{env, path::PathBuf};
 
 use clap::Args;
 use meshstore_platform::{
-    config::{Cluster, Flags, Settings},
+    config::{Cluster, Config, Flags},
     encryption::Keyring,
     security::{Security, oidc::RelyingParty},
 };
@@ -52,8 +52,7 @@ impl Check {
             let mut flags = Flags { node: Some(*id), ..setup.flags() };
             // A missing data directory is not an error here: `serve --data` may supply it.
             flags.data_dir.get_or_insert_with(|| "data".into());
-            let settings = setup.load_settings(flags)?;
-            let config = &settings.config;
+            let config = setup.load(flags)?;
             let mut shared_files = config.tls.iter().flat_map(|tls| [tls.authority(), tls.tokens.as_ref()]).flatten();
             if let Some(missing) = shared_files.find(|file| !file.exists()) {
                 return Err(Failure::usage(format!("{} does not exist, and every node needs it", missing.display())));
@@ -69,7 +68,7 @@ impl Check {
             }
             let has_key = config.tls.as_ref().is_none_or(|tls| tls.key.exists());
             if has_key || ids.len() == 1 {
-                check_files(&setup, &settings).map_err(|reason| Failure::usage(format!("node {id}: {reason}")))?;
+                check_files(&setup, &config).map_err(|reason| Failure::usage(format!("node {id}: {reason}")))?;
             } else {
                 notes.push(format!(
                     "the certificate of node {id} was not checked, since its key is not on this machine"
@@ -103,11 +102,10 @@ fn config_warnings(cluster: &Cluster) -> Vec<String> {
 }
 
 /// Reads the certificates, keys and tokens that the configuration names, as a node does at startup.
-fn check_files(setup: &Setup, settings: &Settings) -> Result<(), String> {
+fn check_files(setup: &Setup, config: &Config) -> Result<(), String> {
     let environment = setup.environment();
-    let config = &settings.config;
     Schedule::new(&environment, config, Backups::default()).map_err(|fault| fault.to_string())?;
-    let security = Security::from_settings(settings, &environment.clock).map_err(|fault| fault.to_string())?;
+    let security = Security::from_config(config, &environment.clock).map_err(|fault| fault.to_string())?;
     let (Some(tls), Some(security)) = (&config.tls, security) else { return Ok(()) };
     if let Some(oidc) = &config.console.oidc {
         RelyingParty::new(oidc, &security).map_err(|fault| fault.to_string())?;

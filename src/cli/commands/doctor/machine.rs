@@ -28,10 +28,9 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs all preflight checks. Errors: `Usage` if the configuration is invalid.
 pub(super) async fn examine(setup: &Setup) -> Result<Vec<Finding>, Failure> {
-    let settings = setup.load_settings(setup.flags())?;
+    let config = setup.load(setup.flags())?;
     let environment = setup.environment();
-    let security = Security::from_settings(&settings, &environment.clock);
-    let config = settings.config;
+    let security = Security::from_config(&config, &environment.clock);
     let node = &config.node;
     let mut findings = Vec::new();
     for (purpose, address) in [("clients", &node.client), ("peers", &node.peer), ("HTTP", &node.http)] {

@@ -74,7 +74,7 @@ impl Serve {
                 "--config -: a node reads its file again when it restarts itself, so name a file",
             ));
         }
-        let settings = self.setup.load_settings(Flags {
+        let config = self.setup.load(Flags {
             engine: self.engine,
             log_filter: self.log_level,
             log_json: self.log_json,
@@ -83,7 +83,6 @@ impl Serve {
             moved: self.moved,
             ..self.setup.flags()
         })?;
-        let config = settings.config.clone();
         start_log(&config.log)?;
         // A node with TLS reloads its files on SIGHUP, and logs that itself.
         if config.tls.is_none() {
@@ -106,14 +105,9 @@ impl Serve {
         let traces = start_traces(&config);
         let result = if self.supervised {
             let node = meshstore_dev::node::attach(self.setup.environment(), &config)?;
-            meshstore_server::run_with_settings(node.environment, settings, node.hooks, node.when_ready)
+            meshstore_server::run(node.environment, config, node.hooks, node.when_ready)
         } else {
-            meshstore_server::run_with_settings(
-                self.setup.environment(),
-                settings,
-                Hooks::default(),
-                Box::new(when_ready),
-            )
+            meshstore_server::run(self.setup.environment(), config, Hooks::default(), Box::new(when_ready))
         };
         drop(traces);
         match result {

@@ -14,7 +14,7 @@ use std::{
 use clap::{Args, builder::BoolishValueParser};
 use meshstore_platform::{
     Environment,
-    config::{Cluster, Config, Flags, Settings},
+    config::{Cluster, Config, Flags},
     net::listen_at::ListenAt,
 };
 
@@ -116,26 +116,21 @@ impl Setup {
         format!("meshstore serve{file} --data {}{addresses}", shell_quote(&config.data_dir))
     }
 
-    /// The configuration of the node, for commands that authenticate no callers. Errors: `Usage`.
+    /// The configuration of the node. Errors: `Usage`.
     pub(crate) fn load(&self, flags: Flags) -> Result<Config, Failure> {
-        Ok(self.load_settings(flags)?.config)
-    }
-
-    /// All settings of the node. Errors: `Usage`.
-    pub(crate) fn load_settings(&self, flags: Flags) -> Result<Settings, Failure> {
         if self.node_args.config.is_none() && !self.is_built_in() && matches!(Path::new(FILE).try_exists(), Ok(false)) {
             return Err(Failure::usage(format!(
                 "cannot read the configuration {FILE}: there is no such file. Name one with --config. To run without one, leave out \
                  --node for the first node, and pass --join for the others"
             )));
         }
-        let settings = match self.file() {
+        let config = match self.file() {
             _ if self.is_built_in() => built_in(flags)?,
-            file if pipe::is_dash(file) => Settings::parse(&pipe::settings_text()?, Path::new(STANDARD_INPUT), &flags)?,
-            file => Settings::load(file, &flags)?,
+            file if pipe::is_dash(file) => Config::parse(&pipe::settings_text()?, Path::new(STANDARD_INPUT), &flags)?,
+            file => Config::load(file, &flags)?,
         };
         let exposed_ip = self.listen.filter(|ip| !ip.is_loopback() && !self.insecure);
-        match (exposed_ip, &settings.config.tls) {
+        match (exposed_ip, &config.tls) {
             (Some(ip), None) => Err(Failure::usage(format!(
                 "--listen {ip} lets other machines reach the node, which runs without TLS: whoever reaches it may read and write \
                  everything. Set up TLS (`meshstore init --help`), or pass --insecure if the network is trusted"
@@ -144,7 +139,7 @@ impl Setup {
                 "--listen {ip} lets other machines reach health, metrics and the console, which are in plain text. Write http = \
                  true under [tls], or pass --insecure if the network is trusted"
             ))),
-            _ => Ok(settings),
+            _ => Ok(config),
         }
     }
 
@@ -171,7 +166,7 @@ pub(crate) fn built_in_data_dir(id: u64) -> PathBuf {
     if id == 1 { "meshstore-data".into() } else { format!("meshstore-data-{id}").into() }
 }
 
-fn built_in(mut flags: Flags) -> Result<Settings, Failure> {
+fn built_in(mut flags: Flags) -> Result<Config, Failure> {
     let id = match flags.node {
         None if flags.join.is_empty() => 1,
         None => {
@@ -192,5 +187,5 @@ fn built_in(mut flags: Flags) -> Result<Settings, Failure> {
         let _ = writeln!(text, "{name} = {}", serde_json::Value::from(address));
     }
     flags.data_dir.get_or_insert_with(|| built_in_data_dir(id));
-    Ok(Settings::parse(&text, Path::new("(built-in configuration)"), &flags)?)
+    Ok(Config::parse(&text, Path::new("(built-in configuration)"), &flags)?)
 }

@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     Clock,
-    config::{IssuerSettings, JwtIssuer, KeySource},
+    config::{JwtIssuer, KeySource},
     security::{
         quoted,
         reload::{RELOAD_INTERVAL, read},
@@ -51,7 +51,6 @@ const MAX_WAITING: usize = 256;
 /// An issuer of tokens.
 pub struct Issuer {
     pub(in crate::security) config: JwtIssuer,
-    pub(super) settings: IssuerSettings,
     pub(super) keys: ArcSwap<KeySet>,
     clock: Arc<dyn Clock>,
     discovery: ArcSwapOption<Discovery>,
@@ -68,7 +67,7 @@ struct Fetch {
 
 impl Issuer {
     /// Reads the files, and fetches nothing. Errors: which file has which problem.
-    pub(super) fn open(config: &JwtIssuer, settings: IssuerSettings, clock: &Arc<dyn Clock>) -> Result<Self, String> {
+    pub(super) fn open(config: &JwtIssuer, clock: &Arc<dyn Clock>) -> Result<Self, String> {
         fetch::ca_certificates(config)?;
         fetch::bearer_token(config)?;
         let mut keys = KeySet::default();
@@ -83,7 +82,6 @@ impl Issuer {
         }
         Ok(Self {
             config: config.clone(),
-            settings,
             keys: ArcSwap::from_pointee(keys),
             clock: Arc::clone(clock),
             discovery: ArcSwapOption::empty(),

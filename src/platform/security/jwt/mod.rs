@@ -30,10 +30,7 @@ use super::{
     Security, bearer_token, quoted,
     tokens::{Hash, hash_of},
 };
-use crate::{
-    Clock,
-    config::{AuthSettings, JwtIssuer},
-};
+use crate::{Clock, config::JwtIssuer};
 
 /// Longest token, in bytes. All headers of a call must fit into 16 KiB.
 pub const TOKEN_BYTES: usize = 12 << 10;
@@ -70,9 +67,9 @@ struct Verified {
 }
 
 impl Issuers {
-    pub(super) fn open(configs: &[JwtIssuer], auth: &AuthSettings, clock: &Arc<dyn Clock>) -> Result<Self, String> {
+    pub(super) fn open(configs: &[JwtIssuer], clock: &Arc<dyn Clock>) -> Result<Self, String> {
         let open = |config: &JwtIssuer| {
-            Issuer::open(config, auth.issuers.get(&config.issuer).cloned().unwrap_or_default(), clock)
+            Issuer::open(config, clock)
                 .map(Arc::new)
                 .map_err(|reason| format!("the issuer {} cannot be used: {reason}", config.issuer))
         };
@@ -97,8 +94,7 @@ impl Issuers {
         })?;
         let keys = issuer.keys.load_full();
         issuer.verify(&token, &keys)?;
-        let identity =
-            Arc::new(rules::identity(&token, &issuer.config, &issuer.settings).map_err(Error::Unauthenticated)?);
+        let identity = Arc::new(rules::identity(&token, &issuer.config).map_err(Error::Unauthenticated)?);
         self.verified.insert(hash_of(text), Verified { identity: Arc::clone(&identity), issuer, keys });
         Ok(identity)
     }

@@ -10,24 +10,22 @@ use serde_json::Value;
 
 use super::token::Jwt;
 use crate::{
-    config::{ClaimRule, IssuerSettings, JwtIssuer, RequiredClaim, RuleSettings},
+    config::{ClaimRule, JwtIssuer, RequiredClaim},
     security::quoted,
 };
 
 /// The identity of a verified token, by the first rule that matches. Errors: the token has the wrong type, no rule
 /// matches, or the matching rule refuses the token.
-pub(super) fn identity(token: &Jwt<'_>, config: &JwtIssuer, settings: &IssuerSettings) -> Result<Identity, String> {
-    token.check_type(&settings.token_types)?;
-    let default_settings = RuleSettings::default();
+pub(super) fn identity(token: &Jwt<'_>, config: &JwtIssuer) -> Result<Identity, String> {
+    token.check_type(&config.token_types)?;
     let mut mismatches = BTreeSet::new();
-    for (index, rule) in config.rules.iter().enumerate() {
-        let RuleSettings { required, lowercase } = settings.rules.get(index).unwrap_or(&default_settings);
-        let ClaimRule { claim, mapping } = rule;
+    for rule in &config.rules {
+        let ClaimRule { claim, mapping, required, .. } = rule;
         let Some(value) = token.text(claim) else {
             mismatches.insert(format!("{claim} is missing"));
             continue;
         };
-        let Some(principal) = apply(rule, value, *lowercase).transpose() else {
+        let Some(principal) = apply(rule, value).transpose() else {
             let hint = mapping.unmatched_character(value).map(|character| {
                 format!(" (no placeholder matches {character:?}: add a rule that has this value in full)")
             });
@@ -41,7 +39,7 @@ pub(super) fn identity(token: &Jwt<'_>, config: &JwtIssuer, settings: &IssuerSet
         let refused = |reason: String| format!("the token's {claim} {} is refused: {reason}", quoted(value));
         let principal = principal.map_err(refused)?;
         if is_email(claim) {
-            check_email_verified(token, settings).map_err(refused)?;
+            check_email_verified(token, config).map_err(refused)?;
         }
         let mut identity = Identity::new(principal, Method::Jwt, token.time_ms("exp")?);
         identity.issuer = config.issuer.clone();
@@ -58,8 +56,8 @@ pub(super) fn identity(token: &Jwt<'_>, config: &JwtIssuer, settings: &IssuerSet
 }
 
 /// The principal for the value of a rule's claim; `None` if it does not match.
-fn apply(rule: &ClaimRule, value: &str, lowercase: bool) -> Result<Option<Principal>, String> {
-    if lowercase {
+fn apply(rule: &ClaimRule, value: &str) -> Result<Option<Principal>, String> {
+    if rule.lowercase {
         return rule.mapping.apply(&value.to_ascii_lowercase());
     }
     match (rule.mapping.apply(value)?, value.rsplit_once('@')) {
@@ -76,12 +74,12 @@ fn is_email(claim: &str) -> bool {
 }
 
 /// Checks that the issuer has verified the email address, since many let users enter any address.
-fn check_email_verified(token: &Jwt<'_>, settings: &IssuerSettings) -> Result<(), String> {
+fn check_email_verified(token: &Jwt<'_>, config: &JwtIssuer) -> Result<(), String> {
     match token.claim("email_verified") {
         // Some issuers send the flag as a string.
         Some(flag) if flag == true || flag == "true" => Ok(()),
         Some(_) => Err("the issuer has not verified it (email_verified)".into()),
-        None if settings.assume_email_verified => Ok(()),
+        None if config.assume_email_verified => Ok(()),
         None => Err("the issuer has not verified it, or does not say so (there is no email_verified). If its users cannot \
                      choose their addresses, write assume_email_verified = true under its [[auth.jwt]]; otherwise match \
                      another claim"

@@ -15,7 +15,6 @@ pub trait Base {
     /// Writes the pairs of one revision, which are in no particular order; `None` removes a key.
     fn write(&mut self, revision: u64, pairs: Vec<(Bytes, Option<Bytes>)>) -> Result<(), Fault>;
     /// Like [`Base::write`], for pairs that apply has spilled. By default they are read into memory.
-    #[doc(hidden)]
     fn write_spill(&mut self, revision: u64, pairs: Arc<Spill>) -> Result<(), Fault> {
         self.write(revision, pairs.range(&[], None, false).collect::<Result<_, _>>()?)
     }

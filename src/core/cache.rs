@@ -56,7 +56,6 @@ impl Cache {
 
     /// The part of the cache for readers of one version of a scope. Readers with the same `version` must see the same
     /// pairs.
-    #[doc(hidden)]
     pub fn of_version(&self, scope: ScopeId, version: u128) -> ScopeCache {
         ScopeCache { cache: self.clone(), scope, version }
     }
@@ -79,7 +78,6 @@ impl ScopeCache {
     }
 
     /// The size of the largest result that is cached.
-    #[doc(hidden)]
     pub fn max_result_bytes(&self) -> usize {
         self.cache.max_bytes / 2
     }

@@ -8,8 +8,7 @@
 //! `Reindex` adds pairs without writing their owner. In these scopes only an index build does that, and no query uses
 //! an index before it is built. The message indexes are permanent scopes, and are guarded as a whole.
 //!
-//! Members below the feature level [`INDEX_RANGES`](meshstore_api::model::features::INDEX_RANGES) treat such a guard as false, so
-//! until it is reached the guards are [widened](widen) before they are proposed.
+//! A transaction with more guards than a proposal may have gets them [widened](widen).
 
 use bytes::Bytes;
 use meshstore_api::model::{

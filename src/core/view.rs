@@ -6,7 +6,7 @@ use bytes::{Buf as _, Bytes};
 use meshstore_api::{
     error::{Fault, Result},
     model::{
-        Key, Record, ScopeId, features,
+        Key, Record, ScopeId,
         key::{self, PREFIX_BYTES},
         keyspace,
         query::Explanation,
@@ -224,7 +224,6 @@ impl View {
 
     /// A record that many calls read and few write, decoded by `decode`. It is read and decoded again only after a write to its
     /// scope, so `decode` must depend on nothing but the key and the record.
-    #[doc(hidden)]
     pub fn setting<T: Any + Clone + Send + Sync>(
         &self,
         key: &Key,
@@ -244,7 +243,6 @@ impl View {
 
     /// Whether a scope has a pair in `start..end` (`None`: to its end). As with a [setting](View::setting), the result
     /// is cached, and read again only after a write to the scope.
-    #[doc(hidden)]
     pub fn has_any(&self, scope: ScopeId, start: &[u8], end: Option<&[u8]>) -> Result<bool> {
         let read = || Ok(!self.pairs(scope, start, end, 1)?.is_empty());
         let Some(cache) = self.source.cache(scope) else { return read() };
@@ -338,11 +336,6 @@ impl View {
             entries.push(IndexEntry { entry_key, record_key, position, payload });
         }
         Ok(entries)
-    }
-
-    /// Whether the cluster has reached a feature level.
-    pub fn has_reached(&self, level: u32) -> Result<bool> {
-        self.has_any(features::SCOPE, &level.to_be_bytes(), None)
     }
 
     /// How many entries a queue has.

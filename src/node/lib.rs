@@ -57,11 +57,9 @@ use meshstore_raft::{
 };
 use meshstore_store::StoreStatus;
 pub use monitor::{
-    clock::CLOCK_ALARM,
     disk_space::spill_capacity,
     health::{Leader, Vitals},
     metrics::{Counts, Measures},
-    stalls::CATCH_UP_ALARM,
     status::{MemberStatus, Status},
 };
 pub use read::pages::PagedViews;
@@ -137,8 +135,6 @@ struct Shared {
     elections: Elections,
     /// The settings that are reported to `meshstore doctor`.
     doctor_config: monitor::doctor::DoctorConfig,
-    /// Whether this process has started on an empty directory.
-    started_empty: bool,
     stopping: AtomicBool,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }

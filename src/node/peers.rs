@@ -13,7 +13,7 @@ use meshstore_platform::{Environment, net};
 use meshstore_raft::{
     consensus::Leadership,
     monitor::{freshness::Freshness, space::Space},
-    network::Peers,
+    network::{Peers, member_addresses::ProcessRefusal},
     peer::{
         Addresses, Admission, Caller, Group, IdentityLayer, Joined, Newcomer, NodeInfo, PeerParts, PeerService,
         Process, ProposalSink, ReadIndexSource, SnapshotProvider, SnapshotResult, Unformed,
@@ -139,7 +139,7 @@ impl NodeInfo for RunningNodeInfo {
         &self,
         Caller { node, directory }: Caller,
         Process(process): Process,
-    ) -> BoxFuture<'_, Result<(), String>> {
+    ) -> BoxFuture<'_, Result<(), ProcessRefusal>> {
         Box::pin(self.0.network.find_process(node, directory, process))
     }
 

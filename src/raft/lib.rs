@@ -5,7 +5,6 @@
 //! the frozen forms of entries and messages. `monitor` keeps what nodes learn about each other from these messages.
 //!
 //! * No other module names openraft, and openraft's own types are never serialised, since they change between its releases.
-//! * Nodes of older releases have defects that a receiver must guard against. `docs/internals/testing.md` lists them, with their tests.
 //! * Votes and entries go through one writer, in order. Nothing is reported as durable before it is synced, and the
 //!   first write or sync that fails stops the log permanently.
 

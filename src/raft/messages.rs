@@ -1,4 +1,4 @@
-//! The two messages between peers whose released shapes differ from openraft's, and their conversions.
+//! The two messages between peers whose frozen shapes differ from openraft's, and their conversions.
 
 use std::fmt;
 

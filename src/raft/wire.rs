@@ -84,12 +84,11 @@ pub struct SnapshotHead {
     pub meta: SnapshotMeta,
 }
 
-/// Checks that a response belongs to this call, and not to another on the same connection. Older binaries do not echo
-/// the call id.
+/// Checks that a response belongs to this call, and not to another on the same connection.
 ///
 /// Errors: it belongs to another call.
 pub fn answers(call: u64, echoed_call: u64) -> Result<(), DecodeError> {
-    if echoed_call == 0 || echoed_call == call { Ok(()) } else { Err(mismatch("the response to this call")) }
+    if echoed_call == call { Ok(()) } else { Err(mismatch("the response to this call")) }
 }
 
 /// Checksum of a read index and the call that it belongs to.
@@ -102,8 +101,7 @@ pub fn read_index_sum(index: u64, call: u64) -> u32 {
 /// Errors: it belongs to another call, or its checksum is wrong.
 pub fn open_read_index(call: u64, response: v1::ReadIndexResponse) -> Result<u64, DecodeError> {
     let v1::ReadIndexResponse { index, call: echoed_call, crc32c } = response;
-    // Older binaries send neither.
-    if (echoed_call, crc32c) != (0, 0) && (echoed_call, crc32c) != (call, read_index_sum(index, call)) {
+    if (echoed_call, crc32c) != (call, read_index_sum(index, call)) {
         return Err(mismatch("the response to this call"));
     }
     Ok(index)
@@ -134,7 +132,7 @@ pub fn state_hash_sum(index: u64, hash: &str) -> u32 {
 /// The hash in a response about this index; `None` if there is none, or the checksum is wrong.
 pub fn open_state_hash(index: u64, response: &v1::StateHashResponse) -> Option<u128> {
     let v1::StateHashResponse { hash, crc32c } = response;
-    let is_intact = *crc32c == 0 || *crc32c == state_hash_sum(index, hash);
+    let is_intact = *crc32c == state_hash_sum(index, hash);
     from_hex(hash).filter(|_| is_intact)
 }
 
@@ -159,7 +157,7 @@ pub fn set_lead(request: &mut v1::AppendRequest, leadership: Option<Lead>) {
     request.applied_index = leadership.map(|leadership| leadership.applied_index);
 }
 
-/// The [`Lead`] that an append carries; `None` if its sender had none. Older binaries do not send it.
+/// The [`Lead`] that an append carries; `None` if its sender had none.
 pub fn lead(request: &v1::AppendRequest) -> Option<Lead> {
     let applied_index = request.applied_index.filter(|_| request.quorum_age_ms != u64::MAX)?;
     Some(Lead { quorum_age_ms: request.quorum_age_ms, applied_index })
@@ -191,16 +189,15 @@ fn sum(bytes: &[u8], numbers: impl Iterator<Item = u64>) -> u32 {
     numbers.fold(crc32c::crc32c(bytes), |sum, number| crc32c::crc32c_append(sum, &number.to_le_bytes()))
 }
 
-/// Checks a message's checksum. Older binaries send neither call number nor checksum.
-fn verify_checksum(call: u64, sum: u32, expected: impl FnOnce() -> u32) -> Result<(), DecodeError> {
-    if (call, sum) == (0, 0) || sum == expected() { Ok(()) } else { Err(mismatch("what was sent")) }
+fn verify_checksum(sum: u32, expected: u32) -> Result<(), DecodeError> {
+    if sum == expected { Ok(()) } else { Err(mismatch("what was sent")) }
 }
 
 /// Decodes an append. Verifies the checksum of every entry, and that the entries are consecutive.
 ///
 /// Errors: it is damaged or invalid.
 pub fn open_append(request: v1::AppendRequest) -> Result<Append, DecodeError> {
-    verify_checksum(request.call, request.sum, || append_sum(&request))?;
+    verify_checksum(request.sum, append_sum(&request))?;
     let Message::Append { vote, previous, committed } = open(&request.head)? else { return Err(mismatch("an append")) };
     check_leader_vote(vote)?;
     let entries = request.entries.into_iter().map(LogEntry::open).collect::<Result<Vec<_>, _>>()?;
@@ -229,7 +226,7 @@ pub fn appended(response: &Appended) -> Bytes {
 ///
 /// Errors: as for [`open_appended`], or the checksum is wrong.
 pub fn open_append_answer(response: &v1::AppendResponse) -> Result<Appended, DecodeError> {
-    verify_checksum(response.call, response.sum, || appended_sum(response))?;
+    verify_checksum(response.sum, appended_sum(response))?;
     open_appended(&response.envelope)
 }
 
@@ -587,7 +584,7 @@ mod tests {
             let before_first = entries.first().map(|first| follow(first).map(|index| log_id_of(Position { term: 1, index })));
             let prev_log_id: Option<LogId> = before_first.unwrap_or(before);
             let request = Append { vote, prev_log_id, entries, leader_commit };
-            let opened = open_append(append(request.clone())).unwrap();
+            let opened = open_append(with_sum(append(request.clone()))).unwrap();
             prop_assert_eq!(opened.to_string(), request.to_string());
             for (opened, sent) in opened.entries.iter().zip(&request.entries) {
                 prop_assert_eq!(opened.payload(), sent.payload());
@@ -616,7 +613,7 @@ mod tests {
         fn no_bytes_make_a_decoder_panic(bytes in collection::vec(any::<u8>(), 0..200)) {
             // The bytes are also wrapped in a valid header; otherwise they would never reach the payload's decoder.
             for bytes in [codec::seal(Kind::Peer, 1, 0, &bytes), bytes.into()] {
-                let _ = open_append(v1::AppendRequest { head: bytes.clone(), entries: vec![bytes.clone()], ..Default::default() });
+                let _ = open_append(with_sum(v1::AppendRequest { head: bytes.clone(), entries: vec![bytes.clone()], ..Default::default() }));
                 let _ = open_snapshot(&bytes);
                 let _ = open_transferred(&bytes);
             }
@@ -632,7 +629,11 @@ mod tests {
 
     fn after_two(entries: Vec<LogEntry>) -> v1::AppendRequest {
         let prev_log_id = Some(log_id_of(Position { term: 6, index: 2 }));
-        append(Append { vote: VOTE.into(), prev_log_id, entries, leader_commit: None })
+        with_sum(append(Append { vote: VOTE.into(), prev_log_id, entries, leader_commit: None }))
+    }
+
+    fn with_sum(request: v1::AppendRequest) -> v1::AppendRequest {
+        v1::AppendRequest { sum: append_sum(&request), ..request }
     }
 
     fn pulse(at_ms: u64) -> v1::Pulse {
@@ -687,11 +688,10 @@ mod tests {
         assert_eq!(open_state_hash(8_192, &response), None);
         let damaged = v1::StateHashResponse { hash: format!("{:032x}", 76), ..response.clone() };
         assert_eq!(open_state_hash(4_096, &damaged), None);
-        let older = v1::StateHashResponse { crc32c: 0, ..response };
-        assert_eq!(open_state_hash(4_096, &older), Some(77));
+        let without_checksum = v1::StateHashResponse { crc32c: 0, ..response };
+        assert_eq!(open_state_hash(4_096, &without_checksum), None);
     }
 
-    /// This is checked even for an older binary, which sends no checksum.
     #[test]
     fn appended_entries_must_be_consecutive() {
         let request = |entries: &[u64]| after_two(entries.iter().map(|index| plain(*index)).collect());

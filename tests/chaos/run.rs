@@ -48,8 +48,7 @@ impl Plan {
     fn settings(&self, rng: &mut StdRng) -> Settings {
         let mut settings = Settings::plain(self.nodes);
         settings.seed = self.seed;
-        // An older binary does not support lease reads.
-        let lease_reads = self.seed % 2 == 1 && self.other_binary.is_none();
+        let lease_reads = self.seed % 2 == 1;
         settings.raft = match (rng.random_bool(0.5), lease_reads) {
             (true, false) => "keep_entries = 200\n",
             (false, false) => "keep_entries = 5000\n",

@@ -18,7 +18,7 @@
 //! | `dev` | `meshstore dev`: each fault, starts and stops, `dev check`, the fixture |
 //! | `transcripts` | every command that the manual shows, with its output |
 //! | `released` | the data, responses, commands and gRPC API of earlier releases |
-//! | `upgrade` | rolling upgrades with mixed versions |
+//! | `upgrade` | feature levels, peers that are too old, rolling upgrades from the previous release |
 
 mod backups;
 mod broker;

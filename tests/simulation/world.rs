@@ -760,9 +760,9 @@ impl Incarnation {
         let runtime = tokio::runtime::Handle::current();
         let ended = server::serve(environment, config, observer, runtime, self.stop.notified()).await;
         let asks = ended.as_ref().err().is_some_and(meshstore_api::error::Fault::asks_for_rebuild);
+        let removed = ended.as_ref().is_err_and(|fault| fault.is_removal());
         let reason = ended.err().map_or_else(|| "it was told to".to_string(), |fault| fault.to_string());
         // A broken disk is part of the plan, and a removed node stops with a message; anything else is a bug.
-        let removed = reason.contains("its id is retired");
         then.set(if asks { Some(AfterStop::Again) } else { removed.then_some(AfterStop::Nothing) });
         if !asks && !removed && !*excused.borrow() {
             return Err(format!("node {id} stopped: {reason}").into());

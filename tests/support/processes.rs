@@ -370,12 +370,9 @@ impl Node {
         fs::read(&self.log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
     }
 
-    /// Removes what a stopped node has saved of the other members' feature levels.
-    pub fn forget_member_levels(&self) {
-        let saved = self.data.join("MEMBER_LEVELS");
-        if saved.exists() {
-            std::fs::remove_file(saved).unwrap();
-        }
+    /// The file in which it saves the feature levels of the other members.
+    pub fn member_levels(&self) -> PathBuf {
+        self.data.join("MEMBER_LEVELS")
     }
 
     /// The log since the last start.

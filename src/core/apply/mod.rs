@@ -102,7 +102,6 @@ impl State {
     }
 
     /// Like [`State::apply`], for a log entry whose calls may carry results to be stored in their sessions.
-    #[doc(hidden)]
     pub fn apply_with_results(
         &mut self,
         base: &mut impl Base,
@@ -114,7 +113,6 @@ impl State {
 
     /// Like [`State::apply_with_results`], with the same outcomes and state. Data that exceeds the bound is spilled to
     /// temporary files.
-    #[doc(hidden)]
     pub fn apply_bounded(
         &mut self,
         base: &mut impl Base,

@@ -20,7 +20,7 @@ use crate::{
 
 /// The most changes that are read at once. Each may hold a record of the largest size.
 const READ_BATCH: usize = 16;
-/// [`commits_after`] begins no further revision after it has read this many bytes of one history.
+/// A watcher begins no further revision after it has read this many bytes of one history.
 pub const COMMITS_BYTES: u64 = 256 << 10;
 /// Memory overhead of a change, excluding its key and records.
 const CHANGE_OVERHEAD_BYTES: u64 = 512;
@@ -210,12 +210,6 @@ pub struct Commits {
     pub until: u64,
 }
 
-/// The next changes of the keys that `filter` accepts, after a revision that all these histories cover. It reads a bounded number of
-/// bytes, but always whole revisions.
-pub fn commits_after(view: &View, histories: &[History], after: u64, filter: impl Fn(&Key) -> bool) -> Result<Commits> {
-    Ok(read_commits(view, histories, after, filter, COMMITS_BYTES, u64::MAX)?.commits)
-}
-
 /// The commits that follow a revision, as returned by `next_commits`.
 #[derive(Debug)]
 pub enum NextCommits {
@@ -225,8 +219,8 @@ pub enum NextCommits {
     Large(LargeCommit),
 }
 
-/// Like [`commits_after`], but reads about `bytes` into memory for each history, and never more than twice that plus
-/// one change.
+/// The next changes of the keys that `filter` accepts, after a revision that all these histories cover, in whole revisions. It reads
+/// about `bytes` into memory for each history, and never more than twice that plus one change.
 pub fn next_commits(
     view: &View,
     histories: &[History],

@@ -1,7 +1,7 @@
 //! History (MVCC on disk): the changes of a scope, as part of the replicated state.
 //!
 //! It is an undo log. For each change, apply stores who made it, when, and the record that it replaced (`format`). The
-//! present record is not stored again. [`Past`] reads the state at an earlier revision from that, and [`commits_after`]
+//! present record is not stored again. [`Past`] reads the state at an earlier revision from that, and [`next_commits`]
 //! reads the changes since then. A scope that keeps no history costs apply one lookup in memory.
 //!
 //! Apply only adds changes, and drops the ones that an operation names. The start and the retention limits of a history
@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::past::ReplacedSince;
 pub use self::{
-    changes::{COMMITS_BYTES, Commits, KeptChange, NextCommits, commits_after, next_commits},
+    changes::{COMMITS_BYTES, Commits, KeptChange, NextCommits, next_commits},
     format::{changes_scope, replacements_scope},
     past::Past,
 };

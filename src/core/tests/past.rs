@@ -89,7 +89,10 @@ fn take(store: &mut Store, scope: ScopeId, step: Step) {
 fn replay(view: &View, history: History, mut after: u64) -> Vec<Commit> {
     let mut commits = Vec::new();
     while after < view.revision() {
-        let next = history::commits_after(view, &[history], after, |_| true).unwrap();
+        let next = history::next_commits(view, &[history], after, |_| true, history::COMMITS_BYTES).unwrap();
+        let history::NextCommits::Small(next) = next else {
+            panic!("the revision after {after} does not fit in memory")
+        };
         commits.extend(next.commits);
         after = next.until;
     }

@@ -113,16 +113,6 @@ impl Supervisor {
         })
     }
 
-    /// Raises the cluster's feature level up front. Raising it requires every member, so the first use of a lock or
-    /// mailbox would otherwise block on a node that a test has just killed.
-    pub(super) async fn raise_feature_level(&self) -> Result<()> {
-        if self.layout.has_users_certificates() {
-            // The supervisor may have no credentials.
-            return Ok(());
-        }
-        self.run(self.command().args(["member", "finish-upgrade", "--timeout", "1m"]), &[]).await
-    }
-
     /// Runs `meshstore GROUP apply FILE`.
     pub(super) async fn apply(&self, group: &str, file: &Path) -> Result<()> {
         self.run(self.command().args([group, "apply", "--"]).arg(file), &[]).await

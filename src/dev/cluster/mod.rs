@@ -189,9 +189,6 @@ impl Supervisor {
                 self.add(None).await?;
             }
         }
-        if is_new && self.state().members.len() > 1 {
-            self.raise_feature_level().await?;
-        }
         for mesh in &options.meshes {
             self.apply("mesh", mesh).await?;
         }

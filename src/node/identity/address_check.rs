@@ -232,6 +232,7 @@ impl AddressCheck {
         let net = &node.shared.environment.net;
         let channel = net::channel(net, address, &ChannelOptions::default()).map_err(|error| error.to_string())?;
         let response = identity::identify(channel.clone()).await?;
+        identity::check_level(&response)?;
         let directory = from_hex(&response.directory).filter(|_| from_hex(&response.cluster) == identity.cluster());
         let directory = directory.ok_or("belongs to another cluster")?;
         let introduction = identity.introduce(response.node_id, Some(directory));

@@ -22,6 +22,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use meshstore_api::{
     error::Fault,
+    model::features,
     proto::{
         error_from_status,
         status::{at_http_address, speaks_tls},
@@ -41,7 +42,6 @@ use tokio::{sync::watch, time::Instant};
 use tonic::{Code, Status, transport::Channel};
 
 use super::Directory;
-use crate::members::supported_level;
 
 /// Where a node of `cluster.toml` is reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,7 +84,7 @@ const REPEAT_LOG_AFTER: Duration = Duration::from_secs(10);
 /// `empty`: whether log, vote and state are those of a new directory.
 ///
 /// Errors: the node must not run, since its directory was wiped or replaced, the others belong to another cluster, two nodes
-/// have one id, or the identity cannot be written.
+/// have one id, another node is too old, or the identity cannot be written.
 pub async fn form_cluster(
     directory: &Directory,
     net: &Arc<dyn Net>,
@@ -235,7 +235,7 @@ impl Bootstrap<'_> {
         for (node, response) in identify_all(&self.clients).await {
             match response {
                 Ok(response) => {
-                    let level = supported_level(&response);
+                    let level = response.feature_level;
                     if let Some(response) = self.parse_response(node, response)? {
                         self.directory.member_levels().record(response.directory, level);
                         responses.insert(node, response);
@@ -259,6 +259,7 @@ impl Bootstrap<'_> {
                 response.node_id
             )));
         }
+        check_level(&response).map_err(|problem| Fault::new(format!("{peer_name} {problem}")))?;
         let malformed = || Fault::new(format!("{peer_name} responded with a malformed id; is it a meshstore node?"));
         let directory = from_hex(&response.directory).ok_or_else(malformed)?;
         if node == self.node {
@@ -379,6 +380,11 @@ pub(crate) async fn identify_with_report(channel: Channel) -> Result<(IdentifyRe
     }
 }
 
+/// Checks that the node which sent a response is not too old to be called. Errors: why it is, worded to follow its name.
+pub(crate) fn check_level(response: &IdentifyResponse) -> Result<(), String> {
+    features::check_peer(&response.version, response.feature_level)
+}
+
 /// Describes a failed `Identify` for the operator, including what it reveals about the address.
 fn describe_failure(status: &Status) -> String {
     let advice = "use the node's peer address, which `meshstore member list` shows (by default port 7501 of node 1)";
@@ -387,7 +393,6 @@ fn describe_failure(status: &Status) -> String {
         error if error == speaks_tls() => {
             "speaks TLS, but this node does not: give it a [tls] section, and name only peer addresses".into()
         }
-        // Every release serves this call at its peer address.
         _ if status.code() == Code::Unimplemented => {
             format!("is a node's client address, or no meshstore node: {advice}")
         }

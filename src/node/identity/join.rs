@@ -24,7 +24,7 @@ use tonic::transport::Channel;
 
 use super::{
     Directory,
-    bootstrap::{Address, Formed, PAUSE, WaitLogger, check_membership, identify, lost_log},
+    bootstrap::{Address, Formed, PAUSE, WaitLogger, check_level, check_membership, identify, lost_log},
 };
 
 /// Time limit of a join request. The leader calls this node back and commits two entries before it responds.
@@ -113,6 +113,8 @@ impl Joining<'_> {
         };
         let identity = self.directory.identity();
         check_membership(self.directory, &response)?;
+        check_level(&response)
+            .map_err(|problem| Fault::new(format!("node {} at {address} {problem}", response.node_id)))?;
         if response.node_id == identity.node() {
             return Err(Fault::new(format!(
                 "node {} at {address} has this node's id: give this one an id that the cluster has never had, or correct \
@@ -304,6 +306,15 @@ mod tests {
             "the cluster refuses this node: node 9 was removed from this cluster, and its id is retired"
         );
         assert!(removed.standing.newcomers.lock().unwrap().is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_cluster_below_the_floor_is_not_joined() {
+        let outdated = member(2, Some(CLUSTER), vec![Ok(Joined::Cluster(CLUSTER))]).await;
+        outdated.standing.report_level(meshstore_api::model::features::FLOOR - 1);
+        let message = NewNode::node(9).refusal(&outdated).await;
+        assert!(message.contains("upgrade all nodes to 0.1.6 first"), "{message}");
+        assert!(outdated.standing.newcomers.lock().unwrap().is_empty());
     }
 
     #[tokio::test]

@@ -19,7 +19,7 @@ use std::{
 };
 
 pub use bootstrap::{Address, Formed, PAUSE, check_membership, form_cluster, identify, lost_log};
-pub(super) use bootstrap::{WaitLogger, identify_with_report};
+pub(super) use bootstrap::{WaitLogger, check_level, identify_with_report};
 pub use join::{Joining, join_cluster};
 use meshstore_api::error::Fault;
 use meshstore_platform::{

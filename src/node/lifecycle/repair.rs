@@ -237,6 +237,9 @@ impl Repair<'_> {
             Err(problem) => return Ok(Err(FetchError::Temporary(problem))),
         };
         check_membership(self.directory, &response)?;
+        if let Err(problem) = crate::identity::check_level(&response) {
+            return Ok(Err(FetchError::Temporary(problem)));
+        }
         let cluster = from_hex(&response.cluster);
         let directory = from_hex(&response.directory).filter(|_| response.node_id == node);
         Ok(match (cluster, directory) {

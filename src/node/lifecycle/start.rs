@@ -52,7 +52,7 @@ use crate::{
     peers::{self, PeerListener, PeerReadIndexClient},
     read::{
         confirm::QuorumCheck,
-        leader_lease::{self, LeaseReads},
+        leader_lease::LeaseReads,
         pages::PagedViews,
         read_index::{ReadIndex, Rounds},
     },
@@ -120,7 +120,6 @@ async fn open_and_run(
     let freshness = Arc::new(Freshness::new(Arc::clone(&environment.clock)));
     directory.identity().run_as(freshness.process());
     let formed = find_cluster(&environment, &config, &directory, &log, &freshness, &faults).await?;
-    let started_empty = log.last().is_none() && log.vote().is_none();
 
     let (store, workers) = open_or_repair(&environment, &config, &memory, &directory, &formed, &log).await?;
     workers.into_iter().for_each(|worker| supervise(&environment, &faults, worker));
@@ -184,7 +183,6 @@ async fn open_and_run(
         stored_result_bytes: Default::default(),
         elections: Elections { min: config.cluster.raft.election_min, max: config.cluster.raft.election_max },
         doctor_config: doctor::DoctorConfig::new(&config),
-        started_empty,
         stopping: false.into(),
         tasks: Mutex::default(),
         environment,
@@ -345,13 +343,10 @@ fn start_jobs(node: &Node, config: &Config) {
     let leader_client = Arc::new(PeerReadIndexClient { peers: Arc::clone(&shared.network), timeout });
     let consensus = shared.consensus.clone();
     let measures = Arc::clone(&shared.measures);
-    let lease = LeaseReads::new(shared.machine.progress());
+    let lease = config.cluster.raft.lease_reads.then(|| LeaseReads::new(shared.machine.progress()));
     let quorum_check = QuorumCheck::new(Arc::clone(&shared.network), shared.log.clone(), shared.machine.progress());
-    let rounds = Rounds { consensus, leader_client, quorum_check, lease: Arc::clone(&lease), timeout, measures };
+    let rounds = Rounds { consensus, leader_client, quorum_check, lease, timeout, measures };
     let mut tasks = shared.tasks.lock().unwrap_or_else(PoisonError::into_inner);
-    if config.cluster.raft.lease_reads {
-        tasks.push(tokio::spawn(leader_lease::enable_when_supported(node.clone(), lease)));
-    }
     if config.encryption.is_some() {
         tasks.push(tokio::spawn(keys::count_files(node.clone())));
         tasks.push(tokio::spawn(keys::check_source(node.clone())));

@@ -117,7 +117,7 @@ impl Node {
         check_identity(&identity, node, member.directory)
             .map_err(|problem| Error::Refused(describe_unreachable(problem)))?;
         self.check_features(node, &identity)?;
-        self.shared.directory.member_levels().record(member.directory, super::supported_level(&identity));
+        self.shared.directory.member_levels().record(member.directory, identity.feature_level);
         Ok(())
     }
 

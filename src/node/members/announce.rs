@@ -4,7 +4,7 @@
 //! responds there.
 
 use futures_util::future::join_all;
-use meshstore_api::{error::Result, model::features};
+use meshstore_api::error::Result;
 use meshstore_raft::types::{Member, NodeId};
 
 use super::{
@@ -20,7 +20,6 @@ impl Node {
     /// Reserves the next id for the node that will start at an address. Errors: as for [`Node::add_member`].
     pub async fn announce_member(&self, context: ChangeContext, peer_address: &str, learner: bool) -> Result<NodeId> {
         let peer_address = address("peer_address", peer_address)?;
-        self.require(features::HISTORY, context.deadline).await?;
         self.change(context, move |node, ChangeContext { by, request, .. }| async move {
             let members = node.stable_members()?;
             let used = record::read_all(&node.view(None, None)?)?;

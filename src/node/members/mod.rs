@@ -38,7 +38,7 @@ use std::{
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 pub use change::{ChangeContext, NewAddresses};
-pub(super) use features::{check_known_features, supported_level};
+pub(super) use features::check_known_features;
 pub(super) use floor::reach_floor_when_leading;
 use futures_util::future::join_all;
 pub use list::{ListedMember, MemberList, RemovedMember};
@@ -203,7 +203,7 @@ impl Node {
         check_identity(&response, id, member.directory)?;
         match from_hex(&response.cluster) {
             cluster if cluster == self.shared.cluster() => {
-                self.shared.directory.member_levels().record(member.directory, supported_level(&response));
+                self.shared.directory.member_levels().record(member.directory, response.feature_level);
                 Ok((response, report))
             }
             Some(cluster) => Err(format!("belongs to cluster {}", hex(cluster))),

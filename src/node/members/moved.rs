@@ -24,14 +24,14 @@ use tokio::time::Instant;
 use super::{INTERNAL_TIMEOUT, Node, change::address, check_identity, rules};
 
 impl Node {
-    /// Handles a join request of an existing member, which may have moved. `None` if it is not a member, or sends no process id.
+    /// Handles a join request of an existing member, which may have moved. `None` if it is not a member.
     ///
     /// Errors: its address cannot be recorded, now or ever.
     pub(super) async fn join_known_member(&self, newcomer: &Newcomer) -> Result<Option<Joined>> {
         let Newcomer { node, member, process, .. } = newcomer;
         let members = self.shared.consensus.members();
         let recorded = members.all.get(node).filter(|recorded| recorded.directory == member.directory);
-        let Some(recorded) = recorded.filter(|_| *process != 0) else { return Ok(None) };
+        let Some(recorded) = recorded else { return Ok(None) };
         let net = &self.shared.environment.net;
         let recorded_process = process_at(net, &recorded.peer_address, *node, member.directory).await;
         let Some(cluster) = self.shared.cluster() else { return Ok(None) };
@@ -120,8 +120,8 @@ impl Node {
         reachable.iter().filter(|id| **id != node && members.voters.contains(id)).count()
     }
 
-    /// Checks that a member runs at its new address, and that its log has every entry that it has acknowledged. Errors:
-    /// `Refused`, describing what was found there instead.
+    /// Checks that a member runs at its new address, supports the features in use, and has every entry in its log that it has
+    /// acknowledged. Errors: `Refused`, describing what was found there instead.
     pub(super) async fn check_new_address(&self, node: NodeId, member: &Member) -> Result<()> {
         let address = &member.peer_address;
         let response = self.identify_at(address).await.map(|(response, _)| response);
@@ -130,9 +130,10 @@ impl Node {
         let response = checked.map_err(|problem| {
             Error::Refused(format!("node {node} cannot be reached at {address}: it {problem}; nothing was changed"))
         })?;
+        self.check_features(node, &response)?;
         // openraft stops the leader if a follower's log is shorter than what that follower has acknowledged.
         let acknowledged = self.match_indexes().0.get(&node).copied().unwrap_or_default();
-        if response.process == 0 || response.last_log_index >= acknowledged {
+        if response.last_log_index >= acknowledged {
             return Ok(());
         }
         Err(Error::Refused(format!(

@@ -29,7 +29,7 @@ const MAX_INTERVAL: Duration = Duration::from_secs(5);
 /// A member's response.
 struct PollResponse {
     node_id: NodeId,
-    clock: Option<Offset>,
+    clock: Offset,
     levels: Levels,
 }
 
@@ -104,7 +104,7 @@ impl Node {
         // The round trip can exceed the timeout if this process was paused. Then it is not known when the clock was read.
         let round_trip = Some(machine_clock.monotonic().saturating_sub(sent_at)).filter(|time| *time <= RPC_TIMEOUT)?;
         self.shared.membership.last_contact.lock().unwrap_or_else(PoisonError::into_inner).insert(node_id, sent_at);
-        let clock = report.wall_ms.map(|wall_ms| clock::offset(wall_ms, sent_at + round_trip / 2));
+        let clock = clock::offset(report.wall_ms?, sent_at + round_trip / 2);
         Some(PollResponse { node_id, clock, levels: report.levels })
     }
 }

@@ -36,9 +36,6 @@ const START_DISTRUST: Duration = Duration::from_secs(600);
 /// How many entries at each end of the log are searched for a timestamp. Entries written for elections have none.
 const SEARCHED_ENTRIES: usize = 64;
 
-/// The prefix of the alarm about a wrong clock.
-pub const CLOCK_ALARM: &str = "the clock of node ";
-
 /// A wall time minus this node's monotonic time, in milliseconds. It stays the same until that clock is stepped.
 pub(crate) type Offset = i64;
 
@@ -103,8 +100,8 @@ pub(crate) struct Poll {
     pub(crate) voters: usize,
     /// Whether this node is one of them.
     pub(crate) is_voter: bool,
-    /// One for each other voter that has responded; `None` if its release does not report its clock.
-    pub(crate) offsets: Vec<Option<Offset>>,
+    /// One for each other voter that has responded.
+    pub(crate) offsets: Vec<Offset>,
 }
 
 /// How far this node's clock is from the time that it uses.
@@ -143,8 +140,7 @@ impl ClusterClock {
         if poll.offsets.len() + usize::from(poll.is_voter) < majority {
             return;
         }
-        let mut clocks: Vec<Offset> =
-            poll.offsets.iter().flatten().copied().chain(poll.is_voter.then_some(own)).collect();
+        let mut clocks: Vec<Offset> = poll.offsets.iter().copied().chain(poll.is_voter.then_some(own)).collect();
         clocks.sort_unstable();
         let is_alone = poll.is_voter && poll.voters == 1;
         let reached_by_majority = clocks.iter().nth_back(majority - 1).filter(|_| !is_alone);
@@ -154,10 +150,9 @@ impl ClusterClock {
         state.source = match (reached_by_majority.zip(not_passed_by_majority), state.source) {
             (Some((&earliest, &latest)), before) => TimeSource::Majority(narrow(Bounds { earliest, latest }, before)),
             (None, TimeSource::Own { trusted, step }) => follow(own, trusted, step, now),
-            (None, TimeSource::Majority(Bounds { earliest, latest })) if is_alone => {
+            (None, TimeSource::Majority(Bounds { earliest, latest })) => {
                 follow(own, own.max(earliest).min(latest), None, now)
             }
-            (None, before) => before,
         };
     }
 
@@ -221,7 +216,7 @@ impl ClusterClock {
             minutes @ ..2_880 => format!("{} h", minutes / 60),
             minutes => format!("{} days", minutes / 1_440),
         };
-        Some(format!("{CLOCK_ALARM}{node_id} is {amount} {direction} {reference}"))
+        Some(format!("the clock of node {node_id} is {amount} {direction} {reference}"))
     }
 }
 
@@ -354,7 +349,7 @@ mod tests {
 
         fn poll_after(&self, ms: i64, others: &[i64]) -> [i64; 2] {
             self.machine.passed_ms.fetch_add(ms, Relaxed);
-            let offsets = others.iter().map(|ahead_ms| Some(START_MS + ahead_ms)).collect();
+            let offsets = others.iter().map(|ahead_ms| START_MS + ahead_ms).collect();
             self.clock.observe(&Poll { voters: self.voters, is_voter: true, offsets });
             self.errors()
         }
@@ -423,16 +418,5 @@ mod tests {
         let voter = Voter::start(1, -YEAR, Some(0));
         assert_eq!(voter.poll_after(MINUTE, &[]), [-YEAR, 0], "the machine has lost its time");
         assert!(voter.clock.alarm(1).is_some());
-    }
-
-    #[test]
-    fn among_older_releases_a_voter_distrusts_its_own_clock_steps() {
-        let voter = Voter::start(3, 0, None);
-        let poll = Poll { voters: 3, is_voter: true, offsets: vec![None, None] };
-        voter.clock.observe(&poll);
-        assert_eq!(voter.errors(), [0, 0]);
-        voter.set_clock(YEAR);
-        voter.clock.observe(&poll);
-        assert_eq!(voter.errors(), [0, YEAR]);
     }
 }

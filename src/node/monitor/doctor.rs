@@ -3,10 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
-use meshstore_api::{
-    model::features,
-    proto::v1::{ExamineResponse, RoundTrip},
-};
+use meshstore_api::proto::v1::{ExamineResponse, RoundTrip};
 use meshstore_platform::{
     config::{Address, Cluster, Config},
     net,
@@ -54,7 +51,7 @@ impl Node {
             not_ready: self.check_ready().err().unwrap_or_default(),
             settings: config.settings.clone().into_iter().collect(),
             certificate_expires_at_ms: self.certificate_expires_at_ms(),
-            session_checks_off: !self.has_reached(features::MAIL) && self.was_upgraded(),
+            session_checks_off: false,
             tls: self.shared.environment.net.security().map(|security| security.report(&config.tls_addresses)),
             answered_at_ms: machine_clock.wall_ms(),
         }

@@ -6,6 +6,7 @@
 
 use std::{sync::PoisonError, time::Duration};
 
+use meshstore_api::proto::v1::AlarmKind;
 use meshstore_raft::{consensus::Leadership, monitor::space::Level};
 
 use super::{elections::Elections, stalls::StallTimer};
@@ -152,12 +153,18 @@ impl Node {
         stalls.commit.map_or(Ok(vitals), Err)
     }
 
-    /// Alarms for `meshstore status`: what has stalled here or, on the leader, in another member; and a wrong clock.
-    pub fn health_alarms(&self) -> Vec<String> {
+    /// Alarms for `meshstore status`: what has stalled here or, on the leader, in another member; a wrong clock; and members that are
+    /// too old.
+    pub fn health_alarms(&self) -> Vec<(AlarmKind, String)> {
         let stalls = self.stalls();
         let own = self.vitals().check_own_progress().err().or(stalls.commit);
-        let own = own.map(|reason| format!("node {} makes no progress: {reason}", self.id()));
-        own.into_iter().chain(stalls.members).chain(self.clock_alarm()).collect()
+        let mut alarms: Vec<(AlarmKind, String)> = Vec::new();
+        alarms
+            .extend(own.map(|reason| (AlarmKind::Stalled, format!("node {} makes no progress: {reason}", self.id()))));
+        alarms.extend(stalls.members.into_iter().map(|text| (AlarmKind::MemberBehind, text)));
+        alarms.extend(self.clock_alarm().map(|text| (AlarmKind::Clock, text)));
+        alarms.extend(self.shared.network.outdated_members().into_iter().map(|text| (AlarmKind::MemberOutdated, text)));
+        alarms
     }
 
     /// The current health measurements. Has to be called regularly: a stall is timed from the first call that saw it.

@@ -21,9 +21,6 @@ const CATCH_UP_LIMIT: Duration = Duration::from_secs(15);
 /// A member that has responded to no poll for this long is down, which is reported as such.
 const SILENCE_LIMIT: Duration = Duration::from_secs(8);
 
-/// The text that follows the member's id in the alarm about a member that does not catch up.
-pub const CATCH_UP_ALARM: &str = " does not catch up: ";
-
 /// Measures how long a position has not advanced. It has to be sampled regularly.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct StallTimer {
@@ -109,7 +106,7 @@ impl ReplicationTimers {
             };
             let seconds = stalled.as_secs();
             members.push(format!(
-                "node {id}{CATCH_UP_ALARM}it has been at entry {matched} of {last} for {seconds} s; {cause}"
+                "node {id} does not catch up: it has been at entry {matched} of {last} for {seconds} s; {cause}"
             ));
         }
         Stalls { commit, members }

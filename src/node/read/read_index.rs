@@ -65,7 +65,7 @@ pub(crate) struct Rounds {
     pub(crate) consensus: Consensus,
     pub(crate) leader_client: Arc<dyn ReadIndexClient>,
     pub(crate) quorum_check: QuorumCheck,
-    pub(crate) lease: Arc<LeaseReads>,
+    pub(crate) lease: Option<LeaseReads>,
     /// How long a round may take.
     pub(crate) timeout: Duration,
     pub(crate) measures: Arc<Measures>,
@@ -88,7 +88,7 @@ impl ReadIndex {
     /// Waits for the next round, and returns its index.
     pub(crate) async fn get(&self) -> Result<u64> {
         if let Some(rounds) = self.rounds.get() {
-            if let Some(index) = rounds.lease.index(&rounds.consensus) {
+            if let Some(index) = rounds.lease.as_ref().and_then(|lease| lease.index(&rounds.consensus)) {
                 return Ok(index);
             }
             if let Some(_round) = self.begin_alone() {

@@ -120,7 +120,6 @@ impl Consumers {
     }
 
     /// Notes that nobody waits for the response to a call any more.
-    #[doc(hidden)]
     pub fn cancel(&mut self, request_id: u64) {
         if self.cancelled.len() == MAX_CANCELLED {
             self.cancelled.pop_front();
@@ -130,25 +129,21 @@ impl Consumers {
     }
 
     /// Whether a call was cancelled.
-    #[doc(hidden)]
     pub fn is_cancelled(&self, request_id: u64) -> bool {
         self.cancelled.contains(&request_id)
     }
 
     /// Whether the next claim begins with the delayed entries. The other lane is next after each [`end_turn`](Self::end_turn).
-    #[doc(hidden)]
     pub fn is_turn_of_delayed(&self) -> bool {
         self.is_turn_of_delayed
     }
 
     /// Notes that a call has taken entries.
-    #[doc(hidden)]
     pub fn end_turn(&mut self) {
         self.is_turn_of_delayed = !self.is_turn_of_delayed;
     }
 
     /// The statistics, for updating.
-    #[doc(hidden)]
     pub fn activity(&mut self) -> &mut Activity {
         self.activity.updated_at = Some(Instant::now());
         &mut self.activity
@@ -173,7 +168,6 @@ impl Queue {
     }
 
     /// Whether a receive call is in progress.
-    #[doc(hidden)]
     pub fn has_calls(&self) -> bool {
         self.consumers().activity.calls > 0
     }
@@ -191,7 +185,6 @@ impl Queues {
     }
 
     /// Whether a queue may have a consumer that is about to call.
-    #[doc(hidden)]
     pub fn expects_consumer(&self, queue: &Queue) -> bool {
         let was_active = queue.consumers().activity.updated_at.is_some_and(|at| at.elapsed() < CALL_GAP);
         was_active || lock(&self.took_over_at).is_some_and(|at| at.elapsed() < FAILOVER_GRACE)
@@ -203,7 +196,6 @@ impl Queues {
     }
 
     /// The statistics of up to `limit` queues whose names have a prefix, in order of their names.
-    #[doc(hidden)]
     pub fn activity(&self, prefix: &[u8], limit: usize) -> Vec<(Vec<u8>, Activity)> {
         // Copied first: a consumer may hold the lock of its queue for a while, and apply must not wait for that.
         let mut queues: Vec<_> = lock(&self.by_name)

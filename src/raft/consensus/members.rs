@@ -56,13 +56,6 @@ impl Consensus {
         }
     }
 
-    /// Whether the members are still those that formed the cluster, in the first entry of its log.
-    pub fn has_first_members(&self) -> bool {
-        let metrics = self.raft().server_metrics();
-        let metrics = openraft::async_runtime::watch::WatchReceiver::borrow_watched(&metrics);
-        metrics.membership_config.log_id().as_ref().is_some_and(|id| id.index == 0)
-    }
-
     /// The members, once Raft has recovered them: just after its start it has not published them yet.
     ///
     /// Errors: Raft has stopped.

@@ -235,7 +235,6 @@ impl Consensus {
 
     /// Like [`submit`](Self::submit), but returns as soon as no later entry can overtake this one. The returned future waits until
     /// it is applied.
-    #[doc(hidden)]
     pub async fn begin_submit(
         &self,
         batch: Bytes,

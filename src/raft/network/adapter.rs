@@ -24,7 +24,7 @@ use meshstore_store::codec::DecodeError;
 use openraft::{
     RPCTypes, RaftNetworkFactory, RaftNetworkV2,
     errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
-    network::{Backoff, RPCOption, stream_append_sequential},
+    network::{Backoff, RPCOption},
     raft::AppendResult,
 };
 use tokio::time::Instant;
@@ -93,7 +93,6 @@ impl<D> PeerNetwork<D> {
             links: BTreeMap::new(),
             transfer: self.connections_created << 16,
             append_state: Arc::default(),
-            unary_until: None,
             install: None,
             data: PhantomData,
         }
@@ -127,8 +126,6 @@ pub struct PeerConnection<D> {
     /// The number of the last snapshot transfer.
     transfer: u64,
     pub(super) append_state: Arc<AppendState>,
-    /// Until this moment appends are sent one at a time, since the node's binary does not support append streams.
-    pub(super) unary_until: Option<Instant>,
     /// Set when a snapshot was sent, until entries follow it. While it exists the log after the snapshot is kept.
     pub(super) install: Option<InstallGuard>,
     data: PhantomData<fn() -> D>,
@@ -364,9 +361,6 @@ impl<D: SnapshotSource> RaftNetworkV2<TypeConfig> for PeerConnection<D> {
     where
         S: Stream<Item = Append> + Send + Unpin + 'static,
     {
-        if self.unary_until.is_some_and(|until| Instant::now() < until) {
-            return stream_append_sequential(self, input, option);
-        }
         Box::pin(ready(Ok(pipeline::responses(self, input, option))))
     }
 

@@ -1,6 +1,6 @@
 //! Detects an MTU black hole: a path that carries small packets, such as heartbeats, and drops large ones.
 //!
-//! The padded probe and the report of a failed forward are `Follows` calls with extra metadata, which older releases ignore.
+//! The padded probe and the report of a failed forward are `Follows` calls with extra metadata.
 
 use std::time::Duration;
 

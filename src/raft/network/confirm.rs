@@ -25,7 +25,7 @@ use crate::{
     wire,
 };
 
-/// The shortest time between two attempts to open a stream to a member. Its binary may be too old to support streams.
+/// The shortest time between two attempts to open a stream to a member.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A pool of open streams over which a leader has its leadership confirmed.

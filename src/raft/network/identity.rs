@@ -16,8 +16,7 @@ pub const CLUSTER: HeaderName = HeaderName::from_static("x-meshstore-cluster");
 pub const FROM: HeaderName = HeaderName::from_static("x-meshstore-from");
 /// The caller's data directory, in hex.
 pub const FROM_DIRECTORY: HeaderName = HeaderName::from_static("x-meshstore-from-directory");
-/// The random id of the caller's process. It differs for two processes with copies of one data directory. Older
-/// binaries do not send it.
+/// The random id of the caller's process. It differs for two processes with copies of one data directory.
 pub const FROM_PROCESS: HeaderName = HeaderName::from_static("x-meshstore-from-process");
 /// The node id that the caller expects of the receiver.
 pub const TO: HeaderName = HeaderName::from_static("x-meshstore-to");

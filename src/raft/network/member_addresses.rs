@@ -3,7 +3,8 @@
 //! A data directory can be copied, and then two processes claim to be the same node. Nothing on disk could tell them
 //! apart, since it would be copied, too. So the member's recorded address decides: the node is the process that
 //! responds there. Each process has a random id, which it sends with every call. When a process calls for the first
-//! time, the receiver queries the process id at the member's address, and refuses the caller if the ids differ.
+//! time, the receiver queries the process id at the member's address, and refuses the caller if the ids differ. The same response
+//! shows whether its binary is [too old](super::outdated).
 //!
 //! If nobody responds there the caller is admitted: it may be starting, or only some members may reach it. That is safe, since a
 //! candidate is judged by its log, and a leader was elected.
@@ -16,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use meshstore_api::proto::v1::{IdentifyRequest, peer_client::PeerClient};
+use meshstore_api::proto::v1::{IdentifyRequest, IdentifyResponse, peer_client::PeerClient};
 use meshstore_platform::net::{self, ChannelOptions, Net};
 use tokio::time::Instant;
 
@@ -41,6 +42,15 @@ pub struct Moved {
     pub from: String,
     /// The member's current addresses.
     pub to: Member,
+}
+
+/// Why a calling process is refused. The text says what to do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ProcessRefusal {
+    /// Another process is the member that it claims to be.
+    Copy(String),
+    /// Its binary is too old.
+    Outdated(String),
 }
 
 /// Addresses and processes of members, beyond what the log says.
@@ -106,10 +116,13 @@ impl Peers {
         })
     }
 
-    /// Finds out whether a calling process is the member that it claims to be.
-    ///
-    /// Errors: another process is that member. The message says what to do.
-    pub async fn find_process(self: &Arc<Self>, node: NodeId, directory: u128, process: u64) -> Result<(), String> {
+    /// Finds out whether a calling process is the member that it claims to be, and runs a binary that this one works with.
+    pub async fn find_process(
+        self: &Arc<Self>,
+        node: NodeId,
+        directory: u128,
+        process: u64,
+    ) -> Result<(), ProcessRefusal> {
         let peers = Arc::clone(self);
         // Runs in its own task, which continues if the caller gives up. Otherwise a caller with a short timeout would
         // never be verified.
@@ -125,11 +138,15 @@ impl Peers {
         probe.await.unwrap_or(Ok(()))
     }
 
-    async fn probe_process(&self, node: NodeId, directory: u128, process: u64) -> Result<(), String> {
+    async fn probe_process(&self, node: NodeId, directory: u128, process: u64) -> Result<(), ProcessRefusal> {
         let members = self.members();
         let Some(member) = members.all.get(&node) else { return Ok(()) };
         let address = member.peer_address.clone();
-        let probe_result = process_at(self.net(), &address, node, directory).await;
+        let response = identify_at(self.net(), &address, node, directory).await;
+        if let Some(response) = response.as_ref().filter(|response| response.process == process) {
+            self.outdated.check(response).map_err(ProcessRefusal::Outdated)?;
+        }
+        let probe_result = response.map(|response| response.process);
         let until = probe_result.is_none().then(|| Instant::now() + UNVERIFIED_TTL);
         let member_process = probe_result.unwrap_or(process);
         let mut known = lock(&self.address_book.known);
@@ -151,26 +168,31 @@ impl Peers {
                 "two processes run with the data directory of one node: accepting the one at this address, refusing the other"
             );
         }
-        Err(format!(
+        Err(ProcessRefusal::Copy(format!(
             "node {node} runs at {address}, and the caller is another process with a copy of its data directory: stop one of \
              the two"
-        ))
+        )))
     }
 }
 
-/// The random id of the process that runs at an address with this node's data directory; 0 if its binary is older and
-/// has none. `None` if nobody responds there, or another node does.
+/// The random id of the process that runs at an address with this node's data directory. `None` if nobody responds there, or another
+/// node does.
 pub async fn process_at(net: &Arc<dyn Net>, address: &str, node: NodeId, directory: u128) -> Option<u64> {
+    identify_at(net, address, node, directory).await.map(|response| response.process)
+}
+
+async fn identify_at(net: &Arc<dyn Net>, address: &str, node: NodeId, directory: u128) -> Option<IdentifyResponse> {
     let channel = net::channel(net, address, &ChannelOptions::default()).ok()?;
     let response = tokio::time::timeout(IDENTIFY_TIMEOUT, PeerClient::new(channel).identify(IdentifyRequest {})).await;
     let response = response.ok()?.ok()?.into_inner();
-    (response.node_id == node && from_hex(&response.directory) == Some(directory)).then_some(response.process)
+    (response.node_id == node && from_hex(&response.directory) == Some(directory)).then_some(response)
 }
 
 #[cfg(test)]
 mod tests {
     //! Processes with one data directory, and members whose address differs from the one in the log.
 
+    use meshstore_api::model::features;
     use meshstore_platform::{Environment, net::RealNet};
 
     use super::*;
@@ -199,16 +221,28 @@ mod tests {
         node.identity.run_as(7);
         let peers = peers(&node.member());
         assert!(!peers.is_process_of(2, 0xD2, 7), "nobody has asked");
-        let message = peers.find_process(2, 0xD2, 8).await.unwrap_err();
+        let Err(ProcessRefusal::Copy(message)) = peers.find_process(2, 0xD2, 8).await else { panic!("it is a copy") };
         assert!(message.starts_with(&format!("node 2 runs at {}", node.address)), "{message}");
         peers.find_process(2, 0xD2, 7).await.unwrap();
         assert!(peers.is_process_of(2, 0xD2, 7) && !peers.is_process_of(2, 0xD2, 8));
-        // An older binary does not say which process it is.
-        assert!(peers.find_process(2, 0xD2, 0).await.is_err());
         assert!(peers.is_process_of(3, 0xD3, 9), "nothing is known of others than members");
         // At another address another process may be the node.
         peers.set_members(members(&Member { peer_address: "elsewhere:1".into(), ..node.member() }));
         assert!(!peers.is_process_of(2, 0xD2, 7));
+    }
+
+    #[tokio::test]
+    async fn a_caller_below_the_floor_is_refused_until_it_is_upgraded() {
+        let node = FakeNode::second().await;
+        node.identity.run_as(7);
+        node.standing.report_level(features::FLOOR - 1);
+        let peers = peers(&node.member());
+        assert!(matches!(peers.find_process(2, 0xD2, 7).await, Err(ProcessRefusal::Outdated(_))));
+        assert!(!peers.is_process_of(2, 0xD2, 7));
+        assert_eq!(peers.outdated_members().len(), 1);
+        node.standing.report_level(features::FLOOR);
+        peers.find_process(2, 0xD2, 7).await.unwrap();
+        assert!(peers.outdated_members().is_empty());
     }
 
     #[tokio::test]

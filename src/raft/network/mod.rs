@@ -3,7 +3,8 @@
 //!
 //! [`identity`] is this node's identity, which every call carries. [`peers`] keeps the connections, [`link`] keeps bulk data from
 //! filling the network, and [`member_addresses`] knows which process is a member. [`adapter`] is what openraft calls, and `rpc` has
-//! the other calls. `pipeline` keeps several appends in flight, and [`snapshot`] streams a snapshot.
+//! the other calls. `pipeline` keeps several appends in flight, and [`snapshot`] streams a snapshot. `outdated` refuses peers
+//! whose binary is too old.
 //!
 //! Nothing here retries, since openraft does: every failure is reported as retryable.
 
@@ -14,6 +15,7 @@ mod confirm;
 pub mod identity;
 pub mod link;
 pub mod member_addresses;
+mod outdated;
 mod pacing;
 pub mod peers;
 mod pipeline;

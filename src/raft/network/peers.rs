@@ -18,7 +18,7 @@ use meshstore_api::{
     limits,
     proto::v1::{IdentifyRequest, peer_client::PeerClient},
 };
-use meshstore_platform::net::{self, ChannelOptions, Net, to_node::to_node};
+use meshstore_platform::net::{ChannelOptions, Net};
 use tokio::{
     sync::{Notify, oneshot},
     time::Instant,
@@ -31,6 +31,7 @@ use super::{
     identity::{Identity, Introduction},
     link::Link,
     member_addresses::AddressBook,
+    outdated::OutdatedPeers,
 };
 use crate::{
     consensus::members::Members,
@@ -82,6 +83,7 @@ pub struct Peers {
     /// How many [`InstallGuard`]s there are.
     snapshot_installs: AtomicUsize,
     pub(super) address_book: AddressBook,
+    pub(super) outdated: Arc<OutdatedPeers>,
     /// The common epoch of the congestion windows of all links.
     created_at: Instant,
 }
@@ -138,6 +140,7 @@ impl Peers {
             calls: AtomicU64::default(),
             snapshot_installs: AtomicUsize::default(),
             address_book: AddressBook::default(),
+            outdated: Arc::default(),
             created_at: Instant::now(),
         })
     }
@@ -181,6 +184,13 @@ impl Peers {
             .cloned()
     }
 
+    /// For each member that is refused because its binary is too old: why, and what to do.
+    pub fn outdated_members(&self) -> Vec<String> {
+        let members = self.members();
+        let refusals = self.outdated.refusals();
+        members.all.keys().filter_map(|node| refusals.get(node).cloned()).collect()
+    }
+
     /// The network.
     pub(super) fn net(&self) -> &Arc<dyn Net> {
         &self.net
@@ -216,7 +226,7 @@ impl Peers {
     pub(super) fn link(&self, node: NodeId, member: &Member, lane: Lane) -> io::Result<Link> {
         let address = self.address_book.resolve(node, member).peer_address;
         let generation = self.net.security().map(|security| security.generation());
-        let open = || net::channel(&to_node(&self.net, node), &address, &options(lane));
+        let open = || self.outdated.channel(&self.net, node, &address, options(lane));
         let mut connections = self.connections();
         if let Some(connection) = connections.get_mut(&(node, lane))
             && connection.address == address
@@ -304,11 +314,8 @@ impl Peers {
 
     /// Like [`Peers::client`], on a connection of its own, which runs on the current runtime.
     pub(super) fn dedicated_client(&self, node: NodeId, member: &Member, lane: Lane) -> io::Result<Client> {
-        let channel = net::channel(
-            &to_node(&self.net, node),
-            &self.address_book.resolve(node, member).peer_address,
-            &options(lane),
-        )?;
+        let address = self.address_book.resolve(node, member).peer_address;
+        let channel = self.outdated.channel(&self.net, node, &address, options(lane))?;
         Ok(self.client_over(channel, node, member))
     }
 

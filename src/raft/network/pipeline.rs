@@ -23,7 +23,7 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch},
     time::Instant,
 };
-use tonic::{Code, Response, Streaming};
+use tonic::Streaming;
 
 use super::{
     Lane, Link, Peers,
@@ -40,9 +40,6 @@ use crate::{
 const MAX_IN_FLIGHT: u32 = 4;
 /// Smaller appends are never split.
 const MIN_SPLIT_BYTES: usize = 64 << 10;
-/// How long a node that does not support append streams is sent one append at a time. It may be upgraded in the
-/// meantime.
-const UNARY_FALLBACK: Duration = Duration::from_secs(60);
 
 /// A response for openraft.
 type AppendOutcome = Result<AppendResult<TypeConfig>>;
@@ -178,7 +175,7 @@ enum Stage<'s, D> {
 
 /// Opens the stream.
 ///
-/// Errors: the node is not reached, or its binary is too old for streams, which the connection remembers.
+/// Errors: the node is not reached.
 async fn open<'s, D>(
     connection: &'s mut PeerConnection<D>,
     first: Append,
@@ -204,19 +201,9 @@ async fn open<'s, D>(
     };
     let (open, ended) = oneshot::channel();
     let requests = stream::unfold(outgoing, |mut outgoing| async move { Some((outgoing.next().await?, outgoing)) });
-    let opening = async {
-        match client.replicate(requests.take_until(ended)).await {
-            Ok(opened) => Ok(opened.map(Some)),
-            Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
-            Err(status) => Err(status),
-        }
-    };
+    let opening = client.replicate(requests.take_until(ended));
     let ttl = option.soft_ttl();
-    let opened = connection.await_response(lane, RPCTypes::AppendEntries, append_limit(ttl, 0), opening).await?;
-    let Some(responses) = opened else {
-        connection.unary_until = Some(Instant::now() + UNARY_FALLBACK);
-        return Err(unreachable("it runs an older version, which accepts one append at a time"));
-    };
+    let responses = connection.await_response(lane, RPCTypes::AppendEntries, append_limit(ttl, 0), opening).await?;
     Ok(Incoming {
         connection,
         link,

@@ -6,7 +6,8 @@
 //! cluster, and neither does `Join` if the caller belongs to no cluster.
 //!
 //! A process with a copy of a data directory makes the same claims as the original. So each process has a random id,
-//! and the members admit only the process that they reach at the node's recorded address. They check once per process.
+//! and the members admit only the process that they reach at the node's recorded address. They check once per process,
+//! and learn with it whether its binary is too old.
 
 use std::{
     fmt,
@@ -23,7 +24,10 @@ use tower::{Layer, Service};
 
 use super::NodeInfo;
 use crate::{
-    network::identity::{CLUSTER, FROM, FROM_DIRECTORY, FROM_PROCESS, Identity, TO, TO_DIRECTORY, from_hex, hex},
+    network::{
+        identity::{CLUSTER, FROM, FROM_DIRECTORY, FROM_PROCESS, Identity, TO, TO_DIRECTORY, from_hex, hex},
+        member_addresses::ProcessRefusal,
+    },
     types::NodeId,
 };
 
@@ -36,14 +40,13 @@ pub struct Caller {
     pub directory: u128,
 }
 
-/// The random number of the calling process; 0 if its binary is older and does not send one. An extension alongside [`Caller`].
+/// The random number of the calling process; 0 if it sends none. An extension alongside [`Caller`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Process(pub u64);
 
 /// Calls that are open to any process with a node's data directory, even to a copy: with these a process finds out whether
 /// it is the member, or a node that has lost its state gets it back.
-const CALLS_OPEN_TO_ANY_PROCESS: [&str; 5] = [
-    "/meshstore.v1.Peer/Identify",
+const CALLS_OPEN_TO_ANY_PROCESS: [&str; 4] = [
     "/meshstore.v1.Peer/Adopt",
     "/meshstore.v1.Peer/Join",
     "/meshstore.v1.Peer/FetchSnapshot",
@@ -272,7 +275,7 @@ where
         request.extensions_mut().insert(caller);
         request.extensions_mut().insert(process);
         let node_info = &self.identity_layer.node_info;
-        if CALLS_OPEN_TO_ANY_PROCESS.contains(&request.uri().path()) || node_info.is_process_of(caller, process) {
+        if node_info.is_process_of(caller, process) {
             return Either::Left(self.inner.call(request));
         }
         let node_info = Arc::clone(node_info);
@@ -282,7 +285,12 @@ where
         Either::Right(Box::pin(async move {
             match node_info.find_process(caller, process).await {
                 Ok(()) => inner.call(request).await,
-                Err(reason) => Ok(refusal(request.uri().path(), Status::failed_precondition(reason))),
+                Err(ProcessRefusal::Copy(_)) if CALLS_OPEN_TO_ANY_PROCESS.contains(&request.uri().path()) => {
+                    inner.call(request).await
+                }
+                Err(ProcessRefusal::Copy(reason) | ProcessRefusal::Outdated(reason)) => {
+                    Ok(refusal(request.uri().path(), Status::failed_precondition(reason)))
+                }
             }
         }))
     }
@@ -324,11 +332,16 @@ mod tests {
             process == Process(0)
         }
 
-        fn find_process(&self, _: Caller, process: Process) -> BoxFuture<'_, Result<(), String>> {
-            Box::pin(async move { (process == Process(7)).then_some(()).ok_or_else(|| "a copy".to_owned()) })
+        fn find_process(&self, _: Caller, Process(process): Process) -> BoxFuture<'_, Result<(), ProcessRefusal>> {
+            Box::pin(ready(match process {
+                7 => Ok(()),
+                OUTDATED_PROCESS => Err(ProcessRefusal::Outdated("too old".into())),
+                _ => Err(ProcessRefusal::Copy("a copy".into())),
+            }))
         }
     }
 
+    const OUTDATED_PROCESS: u64 = 6;
     const CLUSTER_ID: u128 = 0xC;
 
     async fn call(cluster: Option<u128>, path: &str, headers: HeaderMap) -> Result<Option<Caller>, Status> {
@@ -488,6 +501,18 @@ mod tests {
             let status = call(None, "/meshstore.v1.Peer/Append", headers).await.unwrap_err();
             assert!(status.message().contains("this is node 2, which has not joined a cluster"), "{status}");
         }
+    }
+
+    #[tokio::test]
+    async fn an_outdated_process_may_only_ask_for_the_identity() {
+        let mut headers = valid_headers();
+        headers.insert(FROM_PROCESS, OUTDATED_PROCESS.into());
+        let others = ["/meshstore.v1.Peer/Vote", "/meshstore.v1.Peer/Replicate", "/meshstore.v1.Mesh/PutState"];
+        for path in CALLS_OPEN_TO_ANY_PROCESS.into_iter().chain(others) {
+            let status = call(Some(CLUSTER_ID), path, headers.clone()).await.unwrap_err();
+            assert_eq!((status.code(), status.message()), (Code::FailedPrecondition, "too old"), "{path}");
+        }
+        assert!(call(Some(CLUSTER_ID), "/meshstore.v1.Peer/Identify", headers).await.is_ok());
     }
 
     #[tokio::test]

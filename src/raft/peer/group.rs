@@ -1,4 +1,4 @@
-//! Passes the messages of other nodes to openraft, and works around its mishandling of some of them.
+//! Passes the messages of other nodes to openraft.
 
 use futures_util::{
     StreamExt, TryStreamExt,
@@ -13,7 +13,7 @@ use openraft::{
 use super::{Consensus, SnapshotReceiver};
 use crate::{
     consensus::vote_hold::VoteHold,
-    types::{LogId, Runtime, StoredVote, TypeConfig, Vote, position_of},
+    types::{Runtime, TypeConfig, Vote},
     wire::{Append, Appended, Installed, Snapshot, SnapshotMeta, Transfer, Transferred, VoteRequest, VoteResponse},
 };
 
@@ -39,7 +39,7 @@ where
     type Receiver = R;
 
     async fn append(&self, request: Append) -> Result<Appended, Fatal<TypeConfig>> {
-        self.raft.append_entries(without_later_commit(request)).await.map(Appended::of).map_err(fatal)
+        self.raft.append_entries(request).await.map(Appended::of).map_err(fatal)
     }
 
     fn append_all(
@@ -48,8 +48,7 @@ where
     ) -> BoxStream<'static, Result<Appended, Fatal<TypeConfig>>> {
         let raft = self.raft.clone();
         // It spawns a task, which needs a seed although it makes no random choices.
-        let responses =
-            Runtime::scope(0, async move { raft.stream_append(requests.map(without_later_commit)).boxed() });
+        let responses = Runtime::scope(0, async move { raft.stream_append(requests).boxed() });
         stream::once(responses).flatten().map_ok(Appended::of).boxed()
     }
 
@@ -76,28 +75,13 @@ where
         &self.receiver
     }
 
-    /// Installs the snapshot between two empty appends, like heartbeats from its sender. Both appends mark the
-    /// snapshot's last entry as committed, and each completes only when everything before it is on disk.
-    ///
-    /// * The first makes openraft skip the snapshot if the log has that entry, instead of installing it over newer entries.
-    /// * It also empties openraft's queue. If the snapshot waited there, apply could overtake it and look for entries that openraft
-    ///   already counts as purged.
-    /// * The second waits for the disk if the snapshot was skipped. openraft would respond before the entries are synced.
     async fn install(
         &self,
         vote: Vote,
         meta: SnapshotMeta,
         data: SM::SnapshotData,
     ) -> Result<Installed, Fatal<TypeConfig>> {
-        let last = meta.last_log_id;
-        let in_log = self.if_in_log(last).await?;
-        self.append(Append { vote, prev_log_id: in_log, entries: Vec::new(), leader_commit: last }).await?;
-        let installed = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot: data }).await?;
-        let synced = self.append(Append { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last }).await?;
-        Ok(match synced {
-            Appended::HigherVote(vote) => Installed { vote },
-            _ => installed,
-        })
+        self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot: data }).await
     }
 }
 
@@ -112,13 +96,6 @@ where
         self.read_state(respond).await
     }
 
-    /// `entry`, if the log has it.
-    async fn if_in_log(&self, entry: Option<LogId>) -> Result<Option<LogId>, Fatal<TypeConfig>> {
-        let find =
-            move |state: &RaftState<TypeConfig>| entry.filter(|entry| state.log_ids.get(entry.index) == Some(*entry));
-        self.read_state(find).await
-    }
-
     /// Like openraft's `with_raft_state`, but logs no error if Raft stops or the request is cancelled. Both are normal here.
     async fn read_state<T: Send + 'static>(
         &self,
@@ -128,15 +105,6 @@ where
         self.raft.external_request(|state| drop(sender.send(read(state)))).await?;
         receiver.await.map_err(|_| Fatal::Stopped)
     }
-}
-
-/// Removes a commit index of a later term than the append's own. A leader of release 0.1.2 or older sends one if it is
-/// re-elected while the replication stream of its earlier term is building an append. The entries that this node has
-/// from the earlier term may have been replaced since, and must not be treated as committed.
-fn without_later_commit(append: Append) -> Append {
-    let term = StoredVote::from(append.vote).term;
-    let leader_commit = append.leader_commit.filter(|committed| position_of(*committed).term <= term);
-    Append { leader_commit, ..append }
 }
 
 fn fatal(error: RaftError<TypeConfig>) -> Fatal<TypeConfig> {

@@ -10,7 +10,7 @@ use meshstore_api::{
 
 use super::{Caller, Process};
 use crate::{
-    network::snapshot::SnapshotReader,
+    network::{member_addresses::ProcessRefusal, snapshot::SnapshotReader},
     types::{Member, NodeId},
     wire::SnapshotMeta,
 };
@@ -60,10 +60,8 @@ pub trait NodeInfo: Send + Sync + 'static {
     fn is_process_of(&self, _caller: Caller, _process: Process) -> bool {
         true
     }
-    /// Finds out whether a calling process is the member that it claims to be.
-    ///
-    /// Errors: another process is that member. The message says what to do.
-    fn find_process(&self, _caller: Caller, _process: Process) -> BoxFuture<'_, Result<(), String>> {
+    /// Finds out whether a calling process is the member that it claims to be, and runs a binary that this one works with.
+    fn find_process(&self, _caller: Caller, _process: Process) -> BoxFuture<'_, Result<(), ProcessRefusal>> {
         Box::pin(std::future::ready(Ok(())))
     }
     /// The data directory of one member. Called for every request of a peer.
@@ -90,7 +88,7 @@ pub struct Newcomer {
     pub member: Member,
     /// Whether it is to stay a learner.
     pub learner: bool,
-    /// Its process; 0 if that is not known.
+    /// The random id of its process.
     pub process: u64,
 }
 

@@ -1,7 +1,6 @@
 //! What a node reports in the metadata of its response to `Identify`: its wall clock, and the feature levels of the members.
 //!
-//! It is metadata because the messages of `Peer` cannot grow, and because it describes the moment of the response rather than the
-//! node's identity. Older releases neither send nor read it.
+//! It is metadata because it describes the moment of the response rather than the node's identity.
 
 use std::collections::BTreeMap;
 

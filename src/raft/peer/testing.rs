@@ -13,7 +13,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use meshstore_api::{
     error::{Cause, Error, Fault},
-    model::transaction::Transaction,
+    model::{features, transaction::Transaction},
 };
 use meshstore_platform::net::{Net, RealNet, incoming};
 use openraft::{errors::Fatal, raft::TransferLeaderError};
@@ -197,6 +197,14 @@ pub struct FakeStanding {
     pub joins: Mutex<Vec<Result<Joined, Error>>>,
     /// The nodes that wanted to join.
     pub newcomers: Mutex<Vec<Newcomer>>,
+    /// The highest feature level that it reports, if not that of this binary.
+    level: Mutex<Option<u32>>,
+}
+
+impl FakeStanding {
+    pub fn report_level(&self, level: u32) {
+        *self.level.lock().unwrap() = Some(level);
+    }
 }
 
 impl Admission for FakeStanding {
@@ -221,6 +229,10 @@ impl NodeInfo for FakeStanding {
 
     fn members(&self) -> BTreeMap<NodeId, u128> {
         self.members.lock().unwrap().clone()
+    }
+
+    fn feature_level(&self) -> u32 {
+        self.level.lock().unwrap().unwrap_or(features::LEVEL)
     }
 
     fn removed(&self) -> BTreeMap<NodeId, u128> {

@@ -1,8 +1,7 @@
-//! Provokes the defects that openraft is known to have had, and that nodes of older releases still have. The test plays the other nodes.
+//! Orders of messages in which a Raft could lose entries, panic, or end a leader's lease early. The test plays the other nodes.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures_util::{StreamExt, stream};
 use meshstore_api::model::Position;
 use meshstore_platform::Environment;
 use meshstore_raft::{
@@ -19,7 +18,7 @@ use meshstore_test_support::{lag::Lag, sim_disk::SimDisk};
 use tokio::task::JoinHandle;
 
 use crate::{
-    history::{history, strays, term_of, undisturbed},
+    history::{history, term_of, undisturbed},
     replica::{CLUSTER, Replica, receive},
 };
 
@@ -118,27 +117,6 @@ impl Node {
         self.finish(async { drop(progress.wait_for(|progress| progress.position.index >= index as u64).await) });
         assert!(self.replica.seen() == undisturbed(&self.history)[index], "the state differs from the history's");
         self.consensus.check_running().unwrap();
-    }
-}
-
-#[test]
-fn the_commit_index_of_a_later_term_commits_no_entries_of_an_earlier_one() {
-    for in_a_stream in [false, true] {
-        let mut node = Node::start();
-        let mut late = node.entries(3, 0..6, at(8));
-        late.entries.extend(strays(6));
-        let group = node.group.clone();
-        let response = node.finish(async {
-            match in_a_stream {
-                true => group.append_all(stream::iter([late]).boxed()).next().await.unwrap(),
-                false => group.append(late).await,
-            }
-        });
-        assert!(matches!(response, Ok(Appended::Success | Appended::PartialSuccess(_))), "{response:?}");
-        assert_eq!(node.replica.log.committed(), None);
-        let sent = node.send(node.entries(4, 6..9, at(8)));
-        node.join(sent);
-        node.assert_reaches(8);
     }
 }
 

@@ -56,12 +56,16 @@ impl Cluster {
         status.console_url = self.console_url.clone().unwrap_or_default();
         status.encryption = self.node.encryption_status();
         status.old_key_ids = self.node.old_key_ids();
-        status.alarms.extend(self.node.health_alarms());
-        status.alarms.extend(self.node.key_alarm());
-        status.alarms.extend(issuer_alarms(&self.node));
+        let mut alarms = self.node.health_alarms();
+        alarms.extend(self.node.key_alarm().map(|text| (v1::AlarmKind::MasterKey, text)));
+        alarms.extend(issuer_alarms(&self.node).into_iter().map(|text| (v1::AlarmKind::Issuer, text)));
         if let Some(pending) = erasure::pending(&self.node, status.members.iter().map(|member| member.node_id)) {
-            status.alarms.extend(pending.alarm());
+            alarms.extend(pending.alarm().map(|text| (v1::AlarmKind::Erasure, text)));
             status.erasure = pending.stage;
+        }
+        for (kind, text) in alarms {
+            status.push_alarm_kinds(kind);
+            status.alarms.push(text);
         }
         status
     }

@@ -56,7 +56,6 @@ impl View {
 
     /// A revision since which nothing was written to a scope: all views that return the same one show the same pairs there. `None`
     /// if the scope may have been written after this view's revision.
-    #[doc(hidden)]
     pub fn unchanged_since(&self, scope: ScopeId) -> Option<u64> {
         Some(self.shared.last_writes.of(scope)).filter(|written| *written <= self.revision)
     }

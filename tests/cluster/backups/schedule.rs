@@ -82,22 +82,15 @@ async fn a_failed_backup_raises_an_alarm_and_is_retried() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_alarm_names_a_node_that_is_down_before_the_first_backup() {
+async fn the_first_backup_needs_only_a_majority() {
     let mut cluster = Cluster::start(3, EAGER).await;
     cluster.kill_all();
-    // Simulates an upgrade that node 3 has missed.
-    cluster.nodes.iter().for_each(|node| node.forget_member_levels());
     let toml = cluster.nodes[0].toml.clone();
     let own = fs::read_to_string(&toml).unwrap();
     fs::write(&toml, own + "[backup]\nplace = \"kept\"\nevery_s = 1\ntrial_every = 0\n").unwrap();
     for id in [1, 2] {
         cluster.node(id).start();
     }
-    let seen = wait_for_backups(&cluster, "an alarm", |backups| !backups.alarm.is_empty()).await;
-    assert!(seen.alarm.starts_with("no backup was made in") && seen.alarm.contains("node 3"), "{}", seen.alarm);
-    let leader = cluster.leader().await;
-    assert_eq!(cluster.node(leader).metric("backup_failures").await, Some(1));
-    cluster.start_all().await;
     wait_for_backups(&cluster, "a backup", |backups| backups.last.is_some() && backups.alarm.is_empty()).await;
 }
 

@@ -2,10 +2,8 @@
 
 use std::process::{Command, Stdio};
 
-use meshstore::{
-    Error,
-    client::{Declaration, DocumentRetention, Documents, IndexState},
-};
+use meshstore::client::{Declaration, DocumentRetention, Documents, IndexState};
+use meshstore_api::error::Cause;
 use meshstore_test_support::processes::{Cluster, Settings, binary, http_get, json as answered, run, until};
 use serde_json::json;
 
@@ -104,8 +102,7 @@ async fn out_of_space() {
 
     // Symptoms.
     full_disk::status_where(&cluster, 1, "the alarm", short).await;
-    let Err(Error::ResourceExhausted { reason, .. }) = events.insert(&json!({})).await else { panic!("there is room") };
-    assert!(reason.contains("MiB free") && reason.contains("deletes are accepted"), "{reason}");
+    assert_eq!(events.insert(&json!({})).await.unwrap_err().cause(), Cause::DiskFull);
     assert_eq!(node.metric("disk_alarm").await, Some(1));
     let (code, body) = http_get(&node.http, "/readyz").await.unwrap();
     assert!(code == 200 && body.contains("refused"), "{body}");

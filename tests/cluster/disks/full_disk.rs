@@ -13,6 +13,7 @@ use std::{
 };
 
 use meshstore::{Error, client::Status};
+use meshstore_api::error::Cause;
 use meshstore_test_support::{
     processes::{Cluster, Node, Settings, http_get, http_post, until},
     skip,
@@ -190,7 +191,7 @@ async fn while_a_quorum_lacks_free_space_only_deletes_and_reads_succeed() {
     let body = http_get(&cluster.nodes[leader as usize - 1].http, "/readyz").await.unwrap();
     assert!(body.0 == 200 && body.1.contains("but writes that grow the data are refused: "), "{body:?}");
     let error = client.state().put("more", content("more", BYTES)).await.unwrap_err();
-    let Error::ResourceExhausted { reason, .. } = &error else { panic!("{error}") };
+    let Error::ResourceExhausted { cause: Cause::DiskFull, reason, .. } = &error else { panic!("{error}") };
     assert!(reason.contains("MiB free") && reason.contains("deletes are accepted"), "{reason}");
     client.state().delete("key-0").await.unwrap();
     assert!(client.state().get("key-1").await.is_ok());

@@ -174,7 +174,6 @@ async fn engines_join_report_and_forward_while_only_deletions_are_accepted() {
         first.ready().await.unwrap();
         first.stop();
     };
-    // This raises the feature level.
     tokio::join!(first.stay_present(), stop).0.unwrap();
     let mail = ["n1", "nowhere"].map(|destination| Mail::new("origin", "n2", "text").with_destination(destination));
     client.mailboxes().commit_mail(mail.to_vec()).await.unwrap();

@@ -14,6 +14,7 @@ use meshstore::{
         GetStateRequest, PutStateRequest, StatusRequest, cluster_client::ClusterClient, mesh_client::MeshClient,
     },
 };
+use meshstore_api::error::Cause;
 use meshstore_api::model::Position;
 use meshstore_core::Commit;
 use meshstore_platform::{
@@ -253,8 +254,7 @@ async fn a_write_waits_for_a_quorum_that_is_silent_for_a_while() {
     until("the leader to miss its quorum", misses_quorum).await;
     let patient = put_once(&leader, "patient", 60);
     let refused = put_once(&leader, "impatient", 4).await.unwrap().unwrap_err();
-    let Error::Unavailable { reason, .. } = &refused else { panic!("{refused}") };
-    assert_eq!(reason, "this node is leader, but no quorum responds to it in time");
+    assert!(matches!(refused, Error::Unavailable { cause: Cause::NoQuorum, .. }), "{refused}");
     cluster.heal();
 
     in_the_log.await.unwrap().unwrap();
@@ -332,8 +332,10 @@ async fn a_caller_with_too_many_calls_in_flight_gets_a_retry_after() {
         get().await.err().filter(|error| matches!(error, Error::ResourceExhausted { .. }))
     })
     .await;
-    let Error::ResourceExhausted { reason, retry_after_ms: 100, .. } = &refused else { panic!("{refused}") };
-    assert!(reason.contains("anonymous has 1 calls in progress"), "{reason}");
+    assert!(
+        matches!(refused, Error::ResourceExhausted { cause: Cause::Overloaded, retry_after_ms: 100, .. }),
+        "{refused}"
+    );
     gate.set(false);
     waits.await.unwrap();
     until("a place", async || get().await.ok()).await;

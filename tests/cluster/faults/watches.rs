@@ -279,7 +279,6 @@ async fn a_watch_of_a_new_collection_begins_on_a_node_that_is_behind() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
     let client = cluster.client();
     let before = client.state().put("before", "1").await.unwrap().revision;
-    // The first collection needs all members to report their feature level, so it is created before the tests pause a node.
     client.broker("shop").collection("events").declare(Declaration::new()).await.unwrap();
     let behind = cluster.follower().await;
     for number in 0..8 {

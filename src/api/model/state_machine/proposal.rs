@@ -1,5 +1,5 @@
 //! The contents of a log entry: a batch of proposals, with the times that the leader has set. Frozen: enums get new variants
-//! only through a successor.
+//! at the end only, behind a feature level.
 
 use serde::{Deserialize, Serialize};
 
@@ -67,7 +67,7 @@ impl From<Attempt> for Call {
     }
 }
 
-/// The kinds of changes. Frozen: new variants go into a successor.
+/// The kinds of changes. Frozen: new variants go at the end, behind a feature level.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// A compare-and-write transaction.

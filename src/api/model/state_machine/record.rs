@@ -71,7 +71,6 @@ impl Entry {
     }
 
     /// Whether the core orders the entry by the revision of its record.
-    #[doc(hidden)]
     pub fn is_ordered_by_arrival(&self) -> bool {
         !self.unique && (keyspace::ARRIVAL_INDEXES.start..keyspace::QUEUE_INDEXES.end).contains(&self.scope)
     }

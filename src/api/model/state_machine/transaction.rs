@@ -37,7 +37,7 @@ impl Transaction {
     }
 }
 
-/// A condition on the state before the transaction. Frozen: new variants go into a successor.
+/// A condition on the state before the transaction. Frozen: new variants go at the end, behind a feature level.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Compare {
     /// Whether the key has a record.
@@ -190,7 +190,7 @@ impl Relation {
 }
 
 /// An operation of a transaction. Operations are executed in order, and each key can be written only once. Frozen: new variants
-/// go into a successor.
+/// go at the end, behind a feature level.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
     /// Creates or overwrites a record.

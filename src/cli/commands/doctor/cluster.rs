@@ -8,11 +8,12 @@ use std::{
 use futures_util::future::join_all;
 use meshstore_api::{
     Error,
-    model::features,
-    proto::{status::is_endpoint_error, v1::ExamineResponse},
+    proto::{
+        status::is_endpoint_error,
+        v1::{AlarmKind, ExamineResponse},
+    },
 };
 use meshstore_client::{Client, Status, latest_status_of_all};
-use meshstore_node::{CATCH_UP_ALARM, CLOCK_ALARM};
 use meshstore_platform::{Clock, clock::RealClock};
 
 use super::{
@@ -65,10 +66,6 @@ type Responses = [(String, meshstore_api::Result<Status>)];
 pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> {
     let client = &session.reader()?;
     let responses = latest_status_of_all(&client.cluster(), false).await;
-    let alarms = responses.iter().filter_map(|(_, status)| status.as_ref().ok()).flat_map(|status| &status.alarms);
-    let alarms: BTreeSet<String> = alarms.cloned().collect();
-    let responses: Vec<_> =
-        responses.into_iter().map(|(address, status)| (address, status.map(Status::from))).collect();
     let reachable = responses.iter().filter_map(|(address, status)| Some((address, status.as_ref().ok()?)));
     let statuses: BTreeMap<_, _> = reachable.map(|(address, status)| (status.node_id, (address, status))).collect();
     let Some((_, newest)) = statuses.values().max_by_key(|(_, status)| (status.term, status.last_log_index)) else {
@@ -85,7 +82,7 @@ pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> 
             Err(error @ (Error::PermissionDenied(_) | Error::Unauthenticated(_))) => return Err(error.into()),
             Err(error) => {
                 let finding = Finding::ok("members", format!("node {id} was not examined: {error}"));
-                unexamined.push(finding.warning("upgrade it if it runs an older program; otherwise read its log"));
+                unexamined.push(finding.warning("read its log"));
             }
         }
     }
@@ -105,9 +102,9 @@ pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> 
     findings.extend(waiting_nodes(&responses));
     // Without a quorum no node is ready, so these findings would add nothing.
     findings.extend(nodes.iter().filter(|_| !quorum.is_lost()).filter_map(unready));
-    findings.extend(alarms.iter().map(String::as_str).filter_map(alarm_finding));
     let all_statuses: Vec<_> = statuses.values().map(|(_, status)| *status).collect();
-    findings.push(versions(&all_statuses, &nodes).needing_all_voters());
+    findings.extend(alarms(&all_statuses));
+    findings.push(versions(&all_statuses).needing_all_voters());
     findings.extend(settings(&nodes).into_iter().map(Finding::needing_all_voters));
     findings.extend(clocks(&nodes));
     findings.extend(latencies(&nodes));
@@ -115,7 +112,7 @@ pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> 
     if nodes.iter().any(|node| node.status.encryption.is_some()) {
         findings.extend(nodes.iter().map(|node| encryption::of_node(&node.status, &node.response.key_problem)));
     }
-    if newest.feature_level >= features::ERASURE && !quorum.is_lost() {
+    if !quorum.is_lost() {
         findings.extend(unfinished_erasure(client).await);
     }
     findings.extend(machines(&nodes));
@@ -147,14 +144,25 @@ fn waiting_nodes(responses: &Responses) -> Vec<Finding> {
     reasons.map(|reason| Finding::ok("members", reason).problem(advice)).collect()
 }
 
-/// Converts a node's clock or catch-up alarm into a finding. Only a node can detect these, because they must be
-/// observed over time.
-fn alarm_finding(alarm: &str) -> Option<Finding> {
-    if alarm.starts_with(CLOCK_ALARM) {
-        return Some(Finding::ok("clocks", alarm).problem("synchronise the clock of that machine with NTP"));
-    }
-    let advice = "check its disk, and whether the link from the leader carries large packets";
-    alarm.contains(CATCH_UP_ALARM).then(|| Finding::ok("members", alarm).problem(advice))
+/// Reports the alarms for which `doctor` has no check of its own, each once.
+fn alarms(statuses: &[&Status]) -> Vec<Finding> {
+    let alarms: BTreeMap<&String, i32> =
+        statuses.iter().flat_map(|status| status.alarms.iter().zip(status.alarm_kinds.iter().copied())).collect();
+    alarms.into_iter().filter_map(|(text, kind)| alarm_finding(AlarmKind::try_from(kind).ok()?, text)).collect()
+}
+
+fn alarm_finding(kind: AlarmKind, text: &str) -> Option<Finding> {
+    let (topic, advice) = match kind {
+        AlarmKind::Clock => ("clocks", "synchronise the clock of that machine with NTP"),
+        AlarmKind::MemberBehind => {
+            ("members", "check its disk, and whether the link from the leader carries large packets")
+        }
+        AlarmKind::MemberOutdated => ("versions", "see the section Upgrading of the manual"),
+        AlarmKind::Unspecified | AlarmKind::Stalled | AlarmKind::MasterKey | AlarmKind::Issuer | AlarmKind::Erasure => {
+            return None;
+        }
+    };
+    Some(Finding::ok(topic, text).problem(advice))
 }
 
 fn unreachable_failure(responses: &Responses) -> Failure {
@@ -203,20 +211,16 @@ fn differences(values: impl Iterator<Item = (u64, String)>) -> Option<String> {
     (all.len() > 1).then(|| all.join("; "))
 }
 
-fn versions(statuses: &[&Status], nodes: &[NodeReport]) -> Finding {
+fn versions(statuses: &[&Status]) -> Finding {
     let program =
         |status: &Status| format!("meshstore {} (feature level {})", status.version, status.known_feature_level);
     if let Some(differences) = differences(statuses.iter().map(|status| (status.node_id, program(status)))) {
         return Finding::ok("versions", differences).warning("upgrade the older nodes, one after the other");
     }
-    let finding = Finding::ok(
+    Finding::ok(
         "versions",
         statuses.first().map(|status| program(status)).unwrap_or_default() + " on all nodes that respond",
-    );
-    match nodes.iter().any(|node| node.response.session_checks_off) {
-        true => finding.warning("the data is kept readable for an earlier release, so a retried write may not get its result, mailboxes are slower, and mail does not follow a renamed node. Once you will not go back, run `meshstore member finish-upgrade`"),
-        false => finding,
-    }
+    )
 }
 
 fn settings(nodes: &[NodeReport]) -> Vec<Finding> {
@@ -336,6 +340,17 @@ mod tests {
             sent_ms: 1_000_000,
             received_ms: 1_000_500 + delay_ms,
         }
+    }
+
+    #[test]
+    fn alarms_are_reported_by_their_kind_and_only_once() {
+        let status = Status {
+            alarms: vec!["first".into(), "second".into(), "third".into()],
+            alarm_kinds: vec![i32::MAX, AlarmKind::Clock.into(), AlarmKind::Erasure.into()],
+            ..Status::default()
+        };
+        let found = alarms(&[&status, &status]);
+        assert_eq!(found.iter().map(|finding| finding.observation.as_str()).collect::<Vec<_>>(), ["second"]);
     }
 
     #[test]

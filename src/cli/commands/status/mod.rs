@@ -8,7 +8,6 @@ use clap::Args;
 use meshstore_api::{
     Error,
     error::Cause,
-    model::features,
     proto::{status::is_endpoint_error, v1::StatusResponse as NodeStatus},
 };
 use meshstore_client::{Client, DiskSpace, ReadMode, ScheduledBackups, latest_status_of_all, mailbox::MailboxTotals};
@@ -101,7 +100,7 @@ impl Status {
         });
         session.out.print(&json, || {
             text(&responses, self.hash.then_some(&comparison))
-                + &mailboxes.as_ref().map(mailboxes_text).unwrap_or_default()
+                + &mailboxes.as_ref().filter(|totals| totals.mailboxes > 0).map(mailboxes_text).unwrap_or_default()
         })?;
         if !responses.iter().any(|(_, response)| response.is_ok()) {
             return Err(Failure::Unavailable(no_status_reason(&responses)));
@@ -117,10 +116,10 @@ impl Status {
     }
 }
 
-/// The messages in all mailboxes, as the leader counts them. `None` if the cluster uses no mailboxes, or no leader reports them.
+/// The messages in all mailboxes, as the leader counts them. `None` if no leader reports them.
 async fn mailbox_totals(client: &Client, responses: &Responses) -> Option<MailboxTotals> {
-    let has_totals = |status: &NodeStatus| status.role == "leader" && status.feature_level >= features::ENGINES;
-    let (leader, _) = responses.iter().find(|(_, response)| response.as_ref().is_ok_and(has_totals))?;
+    let is_leader = |status: &NodeStatus| status.role == "leader";
+    let (leader, _) = responses.iter().find(|(_, response)| response.as_ref().is_ok_and(is_leader))?;
     let client = client.clone().pin(leader).ok()?.with_read(ReadMode::AtLeast(0)).with_deadline(Duration::from_secs(2));
     client.mailboxes().totals().await.ok().flatten()
 }
@@ -291,7 +290,7 @@ fn version_mismatch(responses: &Responses) -> Option<String> {
     let lines = responding(responses).map(|status| {
         let node = status.node_id;
         let version = &status.version;
-        let level = status.known_feature_level.max(1);
+        let level = status.known_feature_level;
         format!("node {node} runs meshstore {} (feature level {level})", output::visible(version))
     });
     Some(format!("the nodes run different versions:\n{}", lines.collect::<Vec<_>>().join("\n")))
@@ -406,7 +405,7 @@ mod tests {
             (format!("{node_id}"), Ok(status))
         };
         assert_eq!(version_mismatch(&vec![node(1, "0.2.0", 2), node(2, "0.2.0", 2)]), None);
-        let text = version_mismatch(&vec![node(1, "0.2.0", 2), node(2, "0.1.0", 0)]).unwrap();
-        assert!(text.ends_with("node 2 runs meshstore 0.1.0 (feature level 1)"), "{text}");
+        let text = version_mismatch(&vec![node(1, "0.3.0", 27), node(2, "0.2.0", 26)]).unwrap();
+        assert!(text.ends_with("node 2 runs meshstore 0.2.0 (feature level 26)"), "{text}");
     }
 }

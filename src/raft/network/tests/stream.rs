@@ -97,22 +97,17 @@ async fn a_missing_response_times_out() {
 }
 
 #[tokio::test]
-async fn a_node_without_streams_is_sent_one_append_at_a_time() {
+async fn a_node_below_the_floor_is_sent_nothing_until_it_is_upgraded() {
     let node = FakeNode::second().await;
-    let (listener, address) = bind().await;
-    let older =
-        crate::peer::testing::serve(tonic::transport::Server::builder().add_routes(Default::default()), listener);
-    let peers = peers(first());
-    let older_member = Member { peer_address: address, ..node.member() };
-    let mut peer = PeerNetwork::<Scripted>::new(&Environment::real(), peers.clone()).new_client(2, &older_member).await;
-    let unknown: Vec<_> = peer.stream_append(appends(3..5), option()).await.unwrap().collect().await;
-    assert_unreachable(unknown[0].as_ref().unwrap_err(), "one append at a time");
-    assert_eq!(unknown.len(), 1);
-    drop(older);
-    peers.set_members(voters([(2, node.member())]));
+    node.standing.report_level(meshstore_api::model::features::FLOOR - 1);
+    let mut peer = connect(&node).await;
+    let responses: Vec<_> = peer.stream_append(appends(3..5), option()).await.unwrap().collect().await;
+    assert_unreachable(responses[0].as_ref().unwrap_err(), "upgrade all nodes to 0.1.6 first, or stop all nodes");
+    assert!(peer.vote(VoteRequest::new(vote(), at(2)), option()).await.is_err());
+    assert!(node.raft.seen().is_empty());
+    node.standing.report_level(meshstore_api::model::features::FLOOR);
     let responses: Vec<_> = peer.stream_append(appends(3..5), option()).await.unwrap().collect().await;
     assert_eq!((responses.len(), node.raft.seen().len()), (2, 2));
-    assert_eq!(*node.raft.taken.borrow(), 0, "none came in a stream");
 }
 
 #[tokio::test]

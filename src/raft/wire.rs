@@ -486,7 +486,7 @@ mod tests {
         for (message, _) in golden() {
             let bytes = seal(&message);
             let accepted = [
-                open_append(v1::AppendRequest { head: bytes.clone(), entries: vec![], ..Default::default() }).is_ok(),
+                open_append(with_sum(v1::AppendRequest { head: bytes.clone(), ..Default::default() })).is_ok(),
                 open_appended(&bytes).is_ok(),
                 open_vote(&bytes).is_ok(),
                 open_voted(&bytes).is_ok(),
@@ -502,14 +502,13 @@ mod tests {
     #[test]
     fn a_response_to_another_call_is_refused() {
         assert!(answers(7, 7).is_ok() && answers(7, 8).is_err());
-        assert!(answers(7, 0).is_ok(), "of an older program");
+        assert!(answers(7, 0).is_err());
         let response = |index, call| v1::ReadIndexResponse { index, call, crc32c: read_index_sum(index, call) };
         assert_eq!(open_read_index(7, response(100, 7)).unwrap(), 100);
         assert!(open_read_index(7, response(100, 8)).is_err());
         assert!(open_read_index(7, v1::ReadIndexResponse { index: 99, ..response(100, 7) }).is_err());
         assert!(open_read_index(7, v1::ReadIndexResponse { crc32c: 0, ..response(100, 7) }).is_err());
-        let older = v1::ReadIndexResponse { index: 100, ..Default::default() };
-        assert_eq!(open_read_index(7, older).unwrap(), 100);
+        assert!(open_read_index(7, v1::ReadIndexResponse { index: 100, ..Default::default() }).is_err());
     }
 
     #[test]
@@ -523,7 +522,7 @@ mod tests {
     fn only_a_leader_appends_and_sends_snapshots() {
         let vote = StoredVote { committed: false, ..VOTE };
         let head = seal(&Message::Append { vote, previous: None, committed: None });
-        let error = open_append(v1::AppendRequest { head, entries: vec![], ..Default::default() }).unwrap_err();
+        let error = open_append(with_sum(v1::AppendRequest { head, ..Default::default() })).unwrap_err();
         assert!(error.to_string().contains("no quorum"), "{error}");
         let message = Message::Snapshot { vote, transfer: 1, last: None, membership: StoredMembershipAt::default() };
         assert!(open_snapshot(&seal(&message)).unwrap_err().to_string().contains("no quorum"));
@@ -535,7 +534,7 @@ mod tests {
         let mut entry = LogEntry::new(log_id_of(Position { term: 7, index: 301 }), EntryPayload::Normal(batch));
         let sealed = entry.sealed();
         let request = Append { vote: VOTE.into(), prev_log_id: None, entries: vec![entry], leader_commit: None };
-        let message = append(request);
+        let message = with_sum(append(request));
         // The same allocation, not equal bytes.
         assert_eq!(message.entries[0].as_ptr(), sealed.as_ptr());
         let mut opened = open_append(message.clone()).unwrap();

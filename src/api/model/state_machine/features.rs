@@ -13,10 +13,6 @@ use crate::{
 
 /// The scope with one record for each level that the cluster has reached.
 pub const SCOPE: ScopeId = ScopeId::new(keyspace::FEATURES, keyspace::NO_SCOPE);
-/// Session calls with a checksum of the request.
-pub const REQUESTS: u32 = 15;
-/// What mesh engines use.
-pub const ENGINES: u32 = 18;
 /// Every message is stored with a queue entry. A leader of the previous release does so only if this very record exists, so the
 /// floor includes it: otherwise messages that are stored after a rollback would never be delivered.
 pub const QUEUES: u32 = 18;

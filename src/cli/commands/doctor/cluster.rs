@@ -13,7 +13,7 @@ use meshstore_api::{
         v1::{AlarmKind, ExamineResponse},
     },
 };
-use meshstore_client::{Client, Status, latest_status_of_all};
+use meshstore_client::{Client, Status};
 use meshstore_platform::{Clock, clock::RealClock};
 
 use super::{
@@ -65,7 +65,7 @@ type Responses = [(String, meshstore_api::Result<Status>)];
 /// caller is rejected.
 pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> {
     let client = &session.reader()?;
-    let responses = latest_status_of_all(&client.cluster(), false).await;
+    let responses = client.cluster().status_of_all(false).await;
     let reachable = responses.iter().filter_map(|(address, status)| Some((address, status.as_ref().ok()?)));
     let statuses: BTreeMap<_, _> = reachable.map(|(address, status)| (status.node_id, (address, status))).collect();
     let Some((_, newest)) = statuses.values().max_by_key(|(_, status)| (status.term, status.last_log_index)) else {

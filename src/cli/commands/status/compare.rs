@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use meshstore_client::{Client, latest_status_of_all};
+use meshstore_client::Client;
 
 use super::{NodeStatus, Responses, most_current, responding};
 
@@ -101,7 +101,7 @@ pub(super) async fn poll_until_comparable(client: &Client, mut responses: Respon
             break;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
-        responses = latest_status_of_all(&client.cluster(), true).await;
+        responses = client.cluster().status_of_all(true).await;
     }
     let comparison = compare(&responses);
     (responses, comparison)

@@ -10,7 +10,7 @@ use meshstore_api::{
     error::Cause,
     proto::{status::is_endpoint_error, v1::StatusResponse as NodeStatus},
 };
-use meshstore_client::{Client, DiskSpace, ReadMode, ScheduledBackups, latest_status_of_all, mailbox::MailboxTotals};
+use meshstore_client::{Client, DiskSpace, ReadMode, ScheduledBackups, mailbox::MailboxTotals};
 use serde_json::{Value, json};
 
 use self::compare::{Comparison, compare, poll_until_comparable, without_quorum};
@@ -87,7 +87,7 @@ impl Status {
     }
 
     async fn show(&self, session: &Session, client: &Client) -> Result<(), Failure> {
-        let mut responses = latest_status_of_all(&client.cluster(), self.hash).await;
+        let mut responses = client.cluster().status_of_all(self.hash).await;
         let mut comparison = compare(&responses);
         if self.hash {
             (responses, comparison) = poll_until_comparable(client, responses).await;

@@ -16,8 +16,8 @@ const PACKET_BYTES: usize = 4 << 10;
 const TIME_PER_PACKET: Duration = Duration::from_millis(20);
 
 /// Relays one connection to a node, and records the peak number of queued bytes.
-async fn relay(listener: TcpListener, to: String, longest_queue: &AtomicUsize) {
-    let (mut from_leader, mut to_leader) = listener.accept().await.unwrap().0.into_split();
+async fn relay(connection: TcpStream, to: &str, longest_queue: &AtomicUsize) {
+    let (mut from_leader, mut to_leader) = connection.into_split();
     let (mut from_node, mut to_node) = TcpStream::connect(to).await.unwrap().into_split();
     let (queue, mut packets) = mpsc::unbounded_channel();
     let queued = AtomicUsize::new(0);
@@ -52,9 +52,11 @@ async fn an_entry_that_takes_longer_than_any_timeout_arrives_without_filling_the
     let input = stream::iter([append_of(vec![entry_of(3, ENTRY_BYTES)])]);
     let mut responses = peer.stream_append(input, RPCOption::new(Duration::from_millis(50))).await.unwrap();
     let longest_queue = AtomicUsize::new(0);
+    let connections = stream::repeat(()).then(|()| async { listener.accept().await.unwrap().0 });
+    let relays = connections.for_each_concurrent(None, |connection| relay(connection, &node.address, &longest_queue));
     tokio::select! {
         response = responses.next() => assert_eq!(response.unwrap().unwrap(), Ok(at(3))),
-        () = relay(listener, node.address.clone(), &longest_queue) => panic!("the connection was closed"),
+        () = relays => unreachable!("the listener never ends"),
     }
     let longest_queue = longest_queue.into_inner();
     assert!(longest_queue < ENTRY_BYTES / 4, "{longest_queue} bytes were queued");

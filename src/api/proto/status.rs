@@ -30,7 +30,8 @@ pub const ENDPOINT: &str = "endpoint";
 /// The advice for a client that has connected to the wrong port of a node.
 const CALL_CLIENT_ADDRESS: &str = "call the node's client address (by default port 7401 of node 1)";
 /// The `Unavailable` reason for a call that the node does not implement.
-const UNKNOWN_CALL: &str = "the node does not know this call: it runs an older meshstore, or is not a meshstore node";
+const UNKNOWN_CALL: &str = "the node does not know this call: it runs an older meshstore (upgrade the nodes before \
+                            the clients), or is not a meshstore node";
 /// The retry delay if an overloaded server specifies none, in milliseconds.
 const RETRY_AFTER_MS: u64 = 100;
 /// Longest status message, in bytes.

@@ -83,8 +83,9 @@ fn attempt(bytes: &[u8]) {
 fn store_message(bytes: &[u8]) {
     let Some(request) = decode::<v1::StoreMessageRequest>(bytes) else { return };
     let Ok(wire) = convert::required("message", request.message) else { return };
-    let stored = Message::from(wire);
-    let Some(view) = written(message::store(stored.clone())) else { return };
+    let sent = Message::from(wire);
+    let Some(view) = written(message::store(sent.clone())) else { return };
+    let stored = as_stored(sent);
     assert_eq!(message::get(&view, &stored.id).map(|found| found.value), Ok(stored.clone()));
     let Message { from, to, timestamp, .. } = stored.clone();
     let until = timestamp.checked_add(1);
@@ -95,6 +96,19 @@ fn store_message(bytes: &[u8]) {
         listed.expect("its own filter").items.iter().any(|found| found.value == stored),
         "{stored:?} is not listed"
     );
+}
+
+/// The store drops the subject, and fills in the defaults that go with a destination.
+fn as_stored(mut message: Message) -> Message {
+    let envelope = &mut message.envelope;
+    envelope.subject.clear();
+    if !envelope.destination.is_empty() && envelope.origin.is_empty() {
+        envelope.origin.clone_from(&message.from);
+    }
+    if !envelope.destination.is_empty() && envelope.hop_limit == 0 {
+        envelope.hop_limit = limits::HOP_LIMIT_DEFAULT;
+    }
+    message
 }
 
 fn put_state(bytes: &[u8]) {
@@ -189,7 +203,7 @@ fn transact(bytes: &[u8]) {
     for change in changes {
         use meshstore_api::model::mesh::Change;
         let found = match change {
-            Change::StoreMessage(stored) => message::get(&view, &stored.id).map(|found| found.value == stored),
+            Change::StoreMessage(sent) => message::get(&view, &sent.id).map(|found| found.value == as_stored(sent)),
             Change::PutState { key, value } => state::get(&view, &key).map(|found| found.value == value),
             Change::SaveNodeState { node_id, state_json } => {
                 node_state::get(&view, &node_id).map(|found| found.value == state_json)

@@ -98,7 +98,9 @@ fn announced(input: &mut Input<'_>) -> UploadHeader {
     let shape = input.byte();
     if shape == 255 {
         let header: Option<v1::LargeMessageHeader> = decode(input.bytes(80));
-        if let Some(Ok(announced)) = header.map(UploadHeader::try_from) {
+        if let Some(Ok(mut announced)) = header.map(UploadHeader::try_from) {
+            // Envelopes have rules of their own, which the target `request` covers.
+            announced.message.envelope = Default::default();
             return announced;
         }
     }

@@ -111,7 +111,6 @@ pub async fn start(
     let mut config = "[cluster]\nname = \"bench\"\n".to_owned();
     config += &format!("[storage]\nflush_after_s = {}\n", setup.flush_after_s);
     config += "[raft]\n";
-    // Older binaries, which are measured for comparison, do not support this setting.
     if kind == Kind::Lease {
         config += "lease_reads = true\n";
     }

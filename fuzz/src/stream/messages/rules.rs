@@ -88,9 +88,12 @@ impl Case {
 
     /// Applies a sweep's proposal and checks what it deleted. Returns `false`, and restarts the sweep, if it lost a race.
     pub(super) fn swept(&mut self, reclaim: bool, guards: Vec<Compare>, transaction: Transaction) -> bool {
-        assert!(
-            !transaction.then.is_empty() && transaction.then.iter().all(|op| matches!(op, Operation::Delete { .. }))
-        );
+        let is_expected = |operation: &Operation| match operation {
+            Operation::Delete { .. } => true,
+            Operation::Add { key, .. } => !reclaim && key.scope().keyspace == keyspace::DISCARDED_MAIL,
+            _ => false,
+        };
+        assert!(!transaction.then.is_empty() && transaction.then.iter().all(is_expected));
         let before = self.stands();
         let (outcome, commits) = self.replica.propose(guards, Action::Transact(transaction));
         match outcome {
@@ -107,6 +110,9 @@ impl Case {
             other => panic!("what a sweep wants was refused: {other:?}"),
         }
         for change in commits.iter().flat_map(|commit| &commit.changes) {
+            if matches!(change, Change::Record { key, .. } if key.scope().keyspace == keyspace::DISCARDED_MAIL) {
+                continue;
+            }
             let Change::Record { key, new: None, .. } = change else { panic!("a sweep only deletes: {change:?}") };
             match key.scope().keyspace {
                 keyspace::MESSAGES => self.trimmed(reclaim, str::from_utf8(&key.user_bytes()).expect("text")),

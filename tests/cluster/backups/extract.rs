@@ -50,7 +50,7 @@ async fn a_namespace_is_extracted_next_to_the_live_one_and_swapped_in() {
     users.set_json("user-0008", &json!("spoilt")).await.unwrap();
     users.set_json("user-9999", &json!("new")).await.unwrap();
 
-    let arguments = ["--endpoints", &endpoints, "backup", "extract", text(&file), "--room", text(home.path())];
+    let arguments = ["--endpoints", &endpoints, "backup", "extract", text(&file), "--temp-dir", text(home.path())];
     let command = [&arguments[..], &["--namespace", "users"]].concat();
     let differs = json(&[&command[..], &["--diff"]].concat());
     let one = |key: &str| json!({ "count": 1, "first": [key] });

@@ -28,7 +28,7 @@ pub mod wire;
 pub const NAMESPACE: &str = meshstore_api::model::policy::ETCD_NAMESPACE;
 
 /// The revision of an empty store. It is not 0, which etcd's clients read as "no revision".
-/// Our first revisions have no keys either: they record the feature level.
+/// Our revision 1 has no keys either: it records the feature level.
 pub const FIRST_REVISION: u64 = 1;
 
 /// The version of etcd that a node claims to be. Clients use it to decide which calls to make.

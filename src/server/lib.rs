@@ -310,9 +310,7 @@ pub fn start_leader_jobs(node: &Node, audited: Rules) {
         node.spawn_sweep("unblocking of messages", mesh::mailbox::Unblock::default());
     }
     node.spawn_sweep("reclaim of publications", mesh::mailbox::topics::ReclaimPublications::default());
-    let backfill =
-        |view: &View| Ok(mesh::mailbox::backfill::step(view)?.map(|write| (write.guards, write.transaction)));
-    node.spawn_leader_job("queueing of stored messages", Arc::new(backfill));
+    node.spawn_sweep("queueing of stored messages", mesh::mailbox::backfill::Backfill);
     let move_mail = |view: &View| Ok(mesh::mailbox::moves::step(view)?.map(|write| (write.guards, write.transaction)));
     node.spawn_leader_job("mail of renamed and removed nodes", Arc::new(move_mail));
     node.spawn_sweep("upkeep of meshes", Upkeep::of_meshes());

@@ -301,12 +301,6 @@ fn check_breaking(changes: &[Change], allowed: bool) -> Result<bool> {
     )))
 }
 
-/// Stores the registry's settings, which apply to all contracts.
-pub fn set_settings(view: &View, settings: &Settings) -> Result<Write> {
-    let (write, ()) = UnitOfWork::run(view, |work| work.set_settings(settings))?;
-    write.ok_or_else(|| Error::Unexpected("settings that write nothing".into()))
-}
-
 /// Changes some settings. Also returns all settings as they will be.
 pub fn edit_settings(view: &View, change: &SettingsChange) -> Result<(Option<Write>, Settings)> {
     UnitOfWork::run(view, |work| {

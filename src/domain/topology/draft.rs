@@ -130,7 +130,7 @@ fn is_list(head: &[u8]) -> bool {
     codec::kind(head) == Some(Kind::PendingChanges as u8)
 }
 
-/// The operation that stores the head, in the format that every release reads if possible.
+/// The operation that stores the head, in its shortest form.
 fn put_head(waiting: &[Waiting]) -> Operation {
     let value = match waiting {
         [] => codec::encode(Kind::TopologyHead, &Head::default()),

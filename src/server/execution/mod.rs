@@ -159,6 +159,14 @@ pub enum DependsOn {
     View,
 }
 
+impl DependsOn {
+    /// What a write depends on that contains this one, if its layer relies only on guards. [`change`] finds that out by itself, but
+    /// then has to decide twice.
+    pub(crate) fn at_least_for(write: &Write) -> Self {
+        if write.needs_complete_state() { Self::View } else { Self::Guards }
+    }
+}
+
 /// Decides on a call and proposes the result, until it has taken effect or cannot.
 ///
 /// Errors: those of `decide`; those of a write.
@@ -173,7 +181,8 @@ pub async fn change<C: Core, T>(
 
 /// [`change`] for a write that was built without reading anything, and so has no guards of its own that could fail again and again.
 pub(crate) async fn write<C: Core>(core: &C, caller: Caller, write: Write) -> Result<Done<()>> {
-    change(core, caller, DependsOn::Guards, |_| Ok(Decision { write: Some(write.clone()), found: () })).await
+    let decide = |_: &View| Ok(Decision { write: Some(write.clone()), found: () });
+    change(core, caller, DependsOn::at_least_for(&write), decide).await
 }
 
 /// The loop of [`change`]. `encode` returns the result of a decision that the session should store. The second return

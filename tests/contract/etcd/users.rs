@@ -58,6 +58,10 @@ async fn without_a_login_no_call_reaches_the_keys_but_the_mesh_works() {
     let root = etcd.log_in("root").await;
     root.put(put("later", "2")).await.unwrap();
     assert!(errors::USER_EMPTY.is(&etcd_watch.next().await.unwrap().unwrap_err()));
+    let requests = etcd.request(stream::iter([wire::WatchRequest::default()]));
+    let codec = ProstCodec::<_, wire::WatchResponse>::default();
+    let refused = etcd.grpc().await.streaming(requests, path::WATCH.parse().unwrap(), codec).await.unwrap_err();
+    assert!(errors::USER_EMPTY.is(&refused), "{refused}");
     assert_denied(loop {
         match native_watch.next().await {
             Ok(Event::Progress { .. }) => {}

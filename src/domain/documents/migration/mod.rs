@@ -248,11 +248,6 @@ pub(super) fn check_none_running(view: &View, service: &str) -> Result<Compare> 
     check_idle(service, &head).map(|()| guard)
 }
 
-/// A stored migration, in JSON. Errors: `NotFound`.
-pub fn text(view: &View, actor: &Actor, version: u64) -> Result<String> {
-    StoredMigration::find(view, service_of(actor)?, version).map(|(migration, _)| migration.text)
-}
-
 /// Begins a migration, whose updates are evaluated under `rules`. Returns the write and the planned changes. The write
 /// is `None` if the migration is already in effect.
 ///

@@ -12,7 +12,10 @@ use meshstore_api::{
         transaction::{Compare, Operation, Put},
     },
 };
-use meshstore_core::View;
+use meshstore_core::{
+    View,
+    sweep::{Step, Sweep, SweepContext},
+};
 
 use super::{BATCH_BYTES, entry::QueueEntry};
 use crate::{
@@ -29,18 +32,32 @@ const NEXT: &[u8] = b"next";
 const STEP_MESSAGES: usize = 1_024;
 /// How many messages are read at once.
 const READ_BATCH: usize = 32;
+/// The pause of a sweep that is done, in milliseconds. It never has work again.
+const REST_MS: u64 = 3_600_000;
 
 /// Whether every message has a queue entry.
 pub fn is_done(view: &View) -> Result<bool> {
     Ok(view.record(&features::queues_complete_key())?.is_some())
 }
 
-/// The next backfill step; `None` if the backfill is done, or cannot begin yet.
-pub fn step(view: &View) -> Result<Option<Write>> {
-    // Until the record of this level is applied, the log may hold more messages without an entry.
-    if is_done(view)? || view.record(&features::key(features::QUEUES))?.is_none() {
-        return Ok(None);
+/// The leader's sweep. Like every sweep it starts after the feature floor, from which on all new messages get an entry.
+pub struct Backfill;
+
+impl Sweep for Backfill {
+    fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
+        let view = (context.view)()?;
+        if is_done(&view)? {
+            return Ok(Step::Rest(REST_MS));
+        }
+        let Write { guards, transaction, .. } = next_batch(&view)?;
+        Ok(Step::Propose(guards, transaction))
     }
+
+    fn begin_anew(&mut self) {}
+}
+
+/// Gives entries to the next messages, and saves the cursor or marks the backfill as done.
+fn next_batch(view: &View) -> Result<Write> {
     let next_key = SCOPE.key(NEXT);
     let saved = view.record(&next_key)?;
     let mut guards = vec![Compare::written_at(next_key.clone(), saved.as_ref().map_or(0, |saved| saved.mod_revision))];
@@ -67,11 +84,11 @@ pub fn step(view: &View) -> Result<Option<Write>> {
         if is_last {
             operations.push(Operation::Put { key: features::queues_complete_key(), put: Put::value(Bytes::new()) });
             operations.push(Operation::Delete { key: next_key });
-            return Ok(Some(Write::guarded(guards, operations)));
+            return Ok(Write::guarded(guards, operations));
         }
     }
     operations.push(Operation::Put { key: next_key, put: Put::value(next) });
-    Ok(Some(Write::guarded(guards, operations)))
+    Ok(Write::guarded(guards, operations))
 }
 
 /// Erasure cleanup: deletes the backfill cursor, since it contains a message id. An unfinished backfill starts over.

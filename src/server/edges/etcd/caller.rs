@@ -229,7 +229,11 @@ impl Caller {
 
     async fn open_watch(&self, requests: Messages) -> Result<Response<Body>, Status> {
         let frames = requests.map_ok(|request| http_body::Frame::data(Framed::copy_of(&request).into_bytes()));
-        self.open_stream(self.head(path::WATCH), Body::new(StreamBody::new(frames))).await.map_err(to_etcd_status)
+        let opened = self.open_stream(self.head(path::WATCH), Body::new(StreamBody::new(frames))).await;
+        opened.map_err(|status| match status.details().is_empty() {
+            true => status,
+            false => errors::status_for(&error_from_status(&status), self.origin.principal()),
+        })
     }
 
     /// The response to a range; `None` if it must be read by [`Self::large_range`] or [`Self::range_chunks`].

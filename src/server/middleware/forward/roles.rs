@@ -1,8 +1,6 @@
 //! The roles of a caller's groups, in a header of a forwarded call.
 //!
-//! Nodes of every release strip such headers from client requests. This header has its own checksum, since an older
-//! leader would reject a call whose header checksum covered it. Such a leader ignores the roles, and so grants fewer
-//! permissions.
+//! Nodes strip such headers from the requests of clients. This one has a checksum of its own.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use meshstore_api::model::{Principal, identity::Roles};

@@ -129,7 +129,7 @@ where
         Ok(if is_needed { Decision { write: Some(write), found } } else { unless_empty(write, found) })
     };
     let keep = if outbox.deduplicates() || outbox.publishes() { Keep::Found } else { Keep::Nothing };
-    let done = change_with_result(target, caller, DependsOn::Guards, keep, decide).await?;
+    let mut done = change_with_result(target, caller, DependsOn::at_least_for(&changes), keep, decide).await?;
     let result = done.decided();
     if !result.succeeded {
         return Ok((result, Vec::new()));
@@ -143,9 +143,9 @@ where
             queue.wake_one();
         }
     }
-    let receipts = match done.found {
-        Some(receipts) => receipts,
-        None => outbox.receipts(&node.local_view()?)?.into_iter().map(R::from).collect(),
+    let receipts = match keep {
+        Keep::Nothing if done.found.is_none() => outbox.plain_receipts().map(R::from).collect(),
+        _ => done.take_found()?,
     };
     Ok((result, receipts))
 }
@@ -155,8 +155,8 @@ pub(super) async fn purge(node: &Node, caller: Caller, request: &Purge) -> Resul
     check_mailbox(&request.mailbox)?;
     wait_for_queues(node, caller.deadline).await?;
     let decide = |view: &View| purge::step(view, request).map(|(write, purged)| unless_empty(write, purged));
-    let done = change_with_result(node, caller, DependsOn::View, Keep::Found, decide).await?;
-    Ok((done.revision, done.found.unwrap_or_default()))
+    let mut done = change_with_result(node, caller, DependsOn::View, Keep::Found, decide).await?;
+    Ok((done.revision, done.take_found()?))
 }
 
 /// Creates or replaces a subscription. Returns the revision. Errors: `InvalidArgument`; `NotFound`; `Refused`; those of a write.

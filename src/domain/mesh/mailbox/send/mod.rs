@@ -150,15 +150,9 @@ impl Outbox {
         self.mail.iter().any(PreparedMail::is_publication)
     }
 
-    /// Reconstructs the receipts of an attempt whose outcome is unknown, as far as the current state allows.
-    pub fn receipts(&self, view: &View) -> Result<Vec<MailReceipt>> {
-        let mut deduplication = Deduplication::new(self.context.call_id);
-        let receipt = |PreparedMail { mail, .. }: &PreparedMail| {
-            let to = address::resolve(view, &self.context.mesh, &mail.message.from, &mail.message.to)?;
-            let earlier = deduplication.check(view, &mut Write::default(), mail, &to)?;
-            Ok(earlier.unwrap_or_else(|| MailReceipt { id: mail.message.id.clone(), ..MailReceipt::default() }))
-        };
-        self.mail.iter().map(receipt).collect()
+    /// The receipts of mail that is neither deduplicated nor published. They are the same for every attempt of a call.
+    pub fn plain_receipts(&self) -> impl Iterator<Item = MailReceipt> {
+        self.mail.iter().map(|prepared| MailReceipt { id: prepared.mail.message.id.clone(), ..MailReceipt::default() })
     }
 
     /// The write that stores the mail, and a receipt for each item. `acknowledged` are the messages that the same

@@ -105,6 +105,7 @@ pub enum NamespaceEvent {
 
 /// A change, or an existing record in the initial content of a watch.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "a box would cost each message an allocation, and users a plain pattern")]
 pub enum Change {
     /// A value was written or deleted. Attributes are included if they are watched and the same transaction wrote them.
     Value {

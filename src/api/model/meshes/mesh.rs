@@ -191,6 +191,7 @@ pub struct Listed {
 
 /// One change of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "a box would cost each message an allocation, and users a plain pattern")]
 pub enum Change {
     /// Stores a message.
     StoreMessage(Message),

@@ -78,11 +78,11 @@ fn value(view: &View, counter: Option<&Record>) -> Result<u64> {
 /// The counters of a mailbox.
 pub(super) fn read(view: &View, mailbox: &str) -> Result<DiscardedMail> {
     let counter = |cause| value(view, view.record(&key(cause, mailbox))?.as_ref());
-    let mut discarded = DiscardedMail::default();
-    discarded.dropped = counter(Cause::Dropped)?;
-    discarded.expired = counter(Cause::Expired)?;
-    discarded.missed = counter(Cause::Missed)?;
-    Ok(discarded)
+    Ok(DiscardedMail {
+        dropped: counter(Cause::Dropped)?,
+        expired: counter(Cause::Expired)?,
+        missed: counter(Cause::Missed)?,
+    })
 }
 
 /// The counters of all mailboxes together.

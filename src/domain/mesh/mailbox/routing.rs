@@ -287,9 +287,7 @@ pub(super) fn notify(
     let from = message.entry.mailbox.clone();
     let content = format!("message {id} for {destination} got no further than {from}: {}", cause.reason());
     let key = message::key(&topics::id_text(xxh3_128_with_seed(id.as_bytes(), view.revision())))?;
-    let mut envelope = Envelope::default();
-    envelope.correlation_id = correlation_id;
-    envelope.expires_at_ms = wall_ms + NOTICE_TTL_MS;
+    let mut envelope = Envelope { correlation_id, expires_at_ms: wall_ms + NOTICE_TTL_MS, ..Envelope::default() };
     envelope.headers.insert(UNDELIVERABLE_HEADER.into(), cause.code().into());
     envelope.headers.insert(MESSAGE_ID_HEADER.into(), id);
     envelope.headers.insert(DESTINATION_HEADER.into(), destination);

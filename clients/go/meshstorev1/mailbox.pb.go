@@ -129,7 +129,8 @@ type Mail struct {
 	// As in `OutgoingMessage`. A publication has an `envelope.subject` instead of `id` and `to`.
 	Message *Message `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
 	// As in `OutgoingMessage`. For a publication, the key applies per sender and subject, for the default window.
-	DedupKey string    `protobuf:"bytes,2,opt,name=dedup_key,json=dedupKey,proto3" json:"dedup_key,omitempty"`
+	DedupKey string `protobuf:"bytes,2,opt,name=dedup_key,json=dedupKey,proto3" json:"dedup_key,omitempty"`
+	// If present, it replaces `message.envelope`.
 	Envelope *Envelope `protobuf:"bytes,3,opt,name=envelope,proto3" json:"envelope,omitempty"`
 	// The delivery delay, in milliseconds, at most 2,592,000,000 (30 days).
 	DelayMs uint64 `protobuf:"varint,4,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
@@ -2862,7 +2863,6 @@ type ConfigureMailboxRequest struct {
 	Mailbox  string           `protobuf:"bytes,2,opt,name=mailbox,proto3" json:"mailbox,omitempty"`
 	Settings *MailboxSettings `protobuf:"bytes,3,opt,name=settings,proto3" json:"settings,omitempty"`
 	// The fields of `settings` to change, such as `claim_ms`; the others keep their stored values. Empty: all of them.
-	// Nodes of 0.1.1 and earlier ignore the mask, so send the current values in the other fields.
 	UpdateMask []string `protobuf:"bytes,4,rep,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 }
 
@@ -3527,7 +3527,7 @@ type CountMailboxesResponse struct {
 	unknownFields protoimpl.UnknownFields
 
 	Header *ReadHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// Absent until the first write of this service has put the messages into queues.
+	// Absent while stored messages are still being put into their queues.
 	Totals *MailboxTotals `protobuf:"bytes,2,opt,name=totals,proto3" json:"totals,omitempty"`
 }
 

@@ -38,8 +38,7 @@ type MailboxClient interface {
 	// Returns messages that no handler has seen to the queue. Unlike Nack, it does not count the delivery, and skips lost claims.
 	Release(ctx context.Context, in *ReleaseClaimsRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Forwards messages from the mailbox of a mesh node to the next hop towards their `destination`, along the first lowest-cost path
-	// that avoids engines without a handler. It skips lost claims, and requires feature level 25. NOT_FOUND if the mailbox is not
-	// that of a node.
+	// that avoids engines without a handler. It skips lost claims. NOT_FOUND if the mailbox is not that of a node.
 	//
 	// A message without a path is *parked*: it counts as delayed, and becomes ready when there is a path. One whose destination is
 	// not in the mesh, or that has reached its hop limit, becomes a dead letter. One in transit at a node that is absent or
@@ -50,8 +49,7 @@ type MailboxClient interface {
 	// `no-such-node` or `hop-limit`), `meshstore-message-id` and `meshstore-destination`.
 	Route(ctx context.Context, in *RouteMailRequest, opts ...grpc.CallOption) (*RouteMailResponse, error)
 	// Sends a request, and waits for its reply for up to 5 seconds. While the state is PENDING, repeat the call with the remaining
-	// timeout. It requires feature level 25. NOT_FOUND, with the resource type `service` or `consumer`, if nobody serves the
-	// receiver.
+	// timeout. NOT_FOUND, with the resource type `service` or `consumer`, if nobody serves the receiver.
 	//
 	// The request is a message whose `reply_to` is `_reply/` and 32 hexadecimal digits. The first message to that address is the
 	// reply, and later ones are dropped. A reply with the header `meshstore-error` reports that the handler has failed.
@@ -303,8 +301,7 @@ type MailboxServer interface {
 	// Returns messages that no handler has seen to the queue. Unlike Nack, it does not count the delivery, and skips lost claims.
 	Release(context.Context, *ReleaseClaimsRequest) (*WriteResponse, error)
 	// Forwards messages from the mailbox of a mesh node to the next hop towards their `destination`, along the first lowest-cost path
-	// that avoids engines without a handler. It skips lost claims, and requires feature level 25. NOT_FOUND if the mailbox is not
-	// that of a node.
+	// that avoids engines without a handler. It skips lost claims. NOT_FOUND if the mailbox is not that of a node.
 	//
 	// A message without a path is *parked*: it counts as delayed, and becomes ready when there is a path. One whose destination is
 	// not in the mesh, or that has reached its hop limit, becomes a dead letter. One in transit at a node that is absent or
@@ -315,8 +312,7 @@ type MailboxServer interface {
 	// `no-such-node` or `hop-limit`), `meshstore-message-id` and `meshstore-destination`.
 	Route(context.Context, *RouteMailRequest) (*RouteMailResponse, error)
 	// Sends a request, and waits for its reply for up to 5 seconds. While the state is PENDING, repeat the call with the remaining
-	// timeout. It requires feature level 25. NOT_FOUND, with the resource type `service` or `consumer`, if nobody serves the
-	// receiver.
+	// timeout. NOT_FOUND, with the resource type `service` or `consumer`, if nobody serves the receiver.
 	//
 	// The request is a message whose `reply_to` is `_reply/` and 32 hexadecimal digits. The first message to that address is the
 	// reply, and later ones are dropped. A reply with the header `meshstore-error` reports that the handler has failed.

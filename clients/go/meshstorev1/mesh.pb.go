@@ -40,8 +40,8 @@ type Message struct {
 	Timestamp int64 `protobuf:"varint,5,opt,name=timestamp,proto3" json:"timestamp,omitempty"`
 	// Only in responses: describes content of more than 1 MiB, which ReadLargeMessage returns. Must not be set in requests.
 	Large *LargeContent `protobuf:"bytes,6,opt,name=large,proto3" json:"large,omitempty"`
-	// In the responses of gets, lists and watches; absent if the message has none. `Mail`, `ClaimedMessage` and `DeadLetter` have a
-	// field of their own for it.
+	// Absent if the message has none, and in `Delivery` and `DeadLetter`, which have a field of their own for it. A message that you
+	// store or send keeps it, except for the `subject`, which only a publication sets.
 	Envelope *Envelope `protobuf:"bytes,7,opt,name=envelope,proto3" json:"envelope,omitempty"`
 }
 
@@ -1148,7 +1148,6 @@ type SetRetentionRequest struct {
 	Mailbox   string     `protobuf:"bytes,2,opt,name=mailbox,proto3" json:"mailbox,omitempty"`
 	Retention *Retention `protobuf:"bytes,3,opt,name=retention,proto3" json:"retention,omitempty"`
 	// The fields of `retention` to change, such as `max_count`; the others keep their stored values. Empty: all of them.
-	// Nodes of 0.1.1 and earlier ignore the mask, so send the current values in the other fields.
 	UpdateMask []string `protobuf:"bytes,4,rep,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 }
 
@@ -3987,8 +3986,7 @@ type TransactRequest struct {
 	Changes []*Change `protobuf:"bytes,3,rep,name=changes,proto3" json:"changes,omitempty"`
 	// Lists that must be unchanged.
 	Unchanged []*Unchanged `protobuf:"bytes,4,rep,name=unchanged,proto3" json:"unchanged,omitempty"`
-	// A record that a change overwrites without naming a lease stays attached to the lease that it has. Nodes of 0.1.1 and
-	// earlier ignore this, and detach it.
+	// A record that a change overwrites without naming a lease stays attached to the lease that it has.
 	KeepLeases bool `protobuf:"varint,5,opt,name=keep_leases,json=keepLeases,proto3" json:"keep_leases,omitempty"`
 }
 

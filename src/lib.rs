@@ -356,8 +356,9 @@ pub mod registry {
         ContractAction, ContractFilter, ContractHit, ContractRepository, ContractStatus, ContractVersion, Defaults,
         Deprecation, Detail, Difference, Finding, Issue, IssueAction, IssueFilter, IssueRepository, IssueStatus, Items,
         Part, Push, PushMode, Pushed, Question, Registry, Rejection, Repository, Resolution, Review, Run, RunAction,
-        RunFilter, RunRepository, RunStatus, SchemaCatalogRepository, SchemaEntry, SchemaFilter, Settings, Severity,
-        Statistics, StorageBackend, ValidationFilter, ValidationRecord, ValidationRecordRepository,
+        RunFilter, RunRepository, RunStatus, SchemaCatalogRepository, SchemaEntry, SchemaFilter, Settings,
+        SettingsChange, Severity, Statistics, StorageBackend, ValidationFilter, ValidationRecord,
+        ValidationRecordRepository,
     };
 }
 

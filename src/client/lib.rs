@@ -95,8 +95,6 @@ pub use meshstore_api::{
     },
 };
 
-pub use self::admin::cluster::latest_status_of_all;
-
 pub use self::{
     admin::{
         audit::Audit,

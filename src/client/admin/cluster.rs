@@ -47,7 +47,19 @@ impl Cluster {
     /// The status of each endpoint, in order of their addresses. Queries the configured endpoints and those of all
     /// members. A node that does not respond in time is listed with the error.
     pub async fn status_of_all(&self, with_hash: bool) -> Vec<(String, Result<Status>)> {
-        latest_status_of_all(self, with_hash).await
+        let mut responses: Vec<(String, Result<Status>)> = Vec::new();
+        // The responses list all members, so the second round queries the members that the client has just discovered.
+        for _ in 0..2 {
+            let known = self.client.shared.endpoints.all();
+            let new = known.into_iter().filter(|known| !responses.iter().any(|(address, _)| *address == known.address));
+            let new: Vec<_> = new.collect();
+            if new.is_empty() {
+                break;
+            }
+            responses.extend(self.fetch_statuses(new, with_hash).await);
+        }
+        responses.sort_by(|(a, _), (b, _)| a.cmp(b));
+        responses
     }
 
     /// The members, and what the leader knows about them: which of them lag, which are unreachable, and which were removed.
@@ -244,23 +256,6 @@ impl Cluster {
         }
         responses
     }
-}
-
-/// Like [`Cluster::status_of_all`], with the fields that [`Status`] lacks.
-pub async fn latest_status_of_all(cluster: &Cluster, with_hash: bool) -> Vec<(String, Result<v1::StatusResponse>)> {
-    let mut responses: Vec<(String, Result<v1::StatusResponse>)> = Vec::new();
-    // The responses list all members, so the second round queries the members that the client has just discovered.
-    for _ in 0..2 {
-        let known = cluster.client.shared.endpoints.all();
-        let new = known.into_iter().filter(|known| !responses.iter().any(|(address, _)| *address == known.address));
-        let new: Vec<_> = new.collect();
-        if new.is_empty() {
-            break;
-        }
-        responses.extend(cluster.fetch_statuses(new, with_hash).await);
-    }
-    responses.sort_by(|(a, _), (b, _)| a.cmp(b));
-    responses
 }
 
 /// A backup that is being read; see [`Cluster::backup`].

@@ -7,7 +7,7 @@ use std::{path::PathBuf, time::Duration};
 use clap::Subcommand;
 use indicatif::HumanBytes;
 use meshstore_api::{Error, proto::v1::EncryptionStatus};
-use meshstore_client::{Client, latest_status_of_all};
+use meshstore_client::Client;
 use serde_json::{Value, json};
 
 pub(super) use self::key_file::KeyFileArgs;
@@ -111,7 +111,7 @@ async fn rotate(session: &Session, only_node: Option<u64>, new_key_ids: &[String
         });
         rotated.push(Rotated { node_id, status, old_key_ids: Vec::new(), has_changed });
     }
-    let responses = latest_status_of_all(&client.cluster(), false).await;
+    let responses = client.cluster().status_of_all(false).await;
     for status in responses.into_iter().filter_map(|(_, status)| status.ok()) {
         if let Some(node) = rotated.iter_mut().find(|node| node.node_id == status.node_id) {
             node.old_key_ids = status.old_key_ids;

@@ -94,6 +94,15 @@ impl Subscription {
         matches!(self.source, Source::History)
     }
 
+    /// Whether [`changes`](Self::changes) reads its view: the copy of a publication has neither its content nor its envelope.
+    pub fn needs_state(&self) -> bool {
+        match &self.source {
+            Source::Mailbox(_) => true,
+            Source::Table(table) => table.scope() == mesh::MESSAGES.scope(),
+            _ => false,
+        }
+    }
+
     /// The scopes that it reads now.
     pub fn scopes(&self) -> Vec<ScopeId> {
         match &self.source {

@@ -383,7 +383,9 @@ impl Watch {
                 *next_key = rest;
                 changes
             } else {
-                let (changes, rest) = self.subscription.changes(&self.empty_view, commit, *change_index)?;
+                let state = self.subscription.needs_state().then(|| self.node.local_view()).transpose()?;
+                let view = state.as_ref().unwrap_or(&self.empty_view);
+                let (changes, rest) = self.subscription.changes(view, commit, *change_index)?;
                 *change_index = rest.unwrap_or(0);
                 changes
             };

@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use meshstore::{
     Client, Error,
     client::{
-        Condition, Isolation, RecordId, Transaction,
+        Condition, Event, Isolation, Keys, RecordId, Target, Transaction, Watched,
         mailbox::{Mail, MailTransaction, MailboxSettings, Subscription, WhenFull},
     },
 };
@@ -43,6 +43,27 @@ async fn each_subscriber_gets_matching_messages_once_and_in_order(client: &Clien
     assert_eq!(contents(&take_all(&publisher).await), ["us"]);
     assert_eq!(all.all_subscriptions().await.unwrap().len(), 2);
     assert!(matches!(eu.unsubscribe(format!("{root}.eu.*")).await, Err(Error::NotFound { kind: "subscription", .. })));
+}
+
+async fn a_watch_shows_the_content_and_envelope_of_a_publication(client: &Client) {
+    let subject = unique_token();
+    let [subscriber, publisher] = [(); 2].map(|()| new_mailbox(client));
+    subscriber.subscribe(subject.clone()).await.unwrap();
+    let targets = [Target::Mailbox { to: Some(subscriber.name().into()), from: None }, Target::Messages(Keys::All)];
+    let watches = join_all(targets.map(async |target| client.watch(target).start().await.unwrap())).await;
+    publisher.send_mail(publisher.publication(subject, "news").with_header("h", "1")).await.unwrap();
+    let copy = subscriber.next().await.unwrap();
+    let is_copy = |change: &Watched| matches!(change, Watched::Message(changed) if changed.key == copy.message().id);
+    for mut watch in watches {
+        let seen = loop {
+            if let Event::Changes { changes, .. } = watch.next().await.unwrap()
+                && let Some(Watched::Message(changed)) = changes.into_iter().find(is_copy)
+            {
+                break changed.now.unwrap();
+            }
+        };
+        assert_eq!(seen.value, *copy.message());
+    }
 }
 
 async fn a_full_subscriber_does_not_block_the_others(client: &Client) {
@@ -116,6 +137,7 @@ async fn concurrent_subscriptions_stop_at_the_limit(client: &Client) {
 cases! {
     real_time:
     each_subscriber_gets_matching_messages_once_and_in_order,
+    a_watch_shows_the_content_and_envelope_of_a_publication,
     a_full_subscriber_does_not_block_the_others,
     a_publication_is_part_of_its_transaction,
     a_subscription_can_end_with_a_lease,

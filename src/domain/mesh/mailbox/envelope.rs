@@ -9,7 +9,12 @@ use meshstore_api::{
     },
 };
 
-use super::{entry::QueueEntry, expiry, send::TraceContext, topics};
+use super::{
+    entry::{QueueEntry, State},
+    expiry,
+    send::TraceContext,
+    topics,
+};
 use crate::check::{check_count, check_length};
 
 /// Checks the envelope of a new message. Errors: `InvalidArgument`.
@@ -62,13 +67,18 @@ pub(in crate::mesh) fn complete(envelope: &mut Envelope, sender: &str) {
     }
 }
 
-/// The index entries that put the expiry and the ordering key of a stored message into effect. The message starts out
-/// ready; a consumer blocks it if an earlier one has its key.
+/// The index entries that put the expiry, hop limit and ordering key of a stored message into effect. A message with a key
+/// starts out ready; a consumer blocks it if an earlier one has its key.
 pub(in crate::mesh) fn entries(envelope: &Envelope, mailbox: &str) -> Vec<Entry> {
     let mut entries = Vec::from_iter(expiry::entry(envelope.expires_at_ms));
-    if !envelope.ordering_key.is_empty() {
-        let ordering_key = envelope.ordering_key.clone();
-        entries.extend(QueueEntry { ordering_key, ..QueueEntry::new(mailbox.into(), 0) }.entries());
+    let mut queued = QueueEntry::new(mailbox.into(), 0);
+    if let Some(reason) = exceeded_hop_limit(envelope) {
+        queued.state = State::Dead;
+        queued.deliveries.reason = reason;
+        entries.extend(queued.entries());
+    } else if !envelope.ordering_key.is_empty() {
+        queued.ordering_key.clone_from(&envelope.ordering_key);
+        entries.extend(queued.entries());
     }
     entries
 }

@@ -84,6 +84,17 @@ async fn gets_lists_and_watches_show_the_envelope(client: &Client) {
     assert_eq!(mailbox.next().await.unwrap().message(), &stored.value);
 }
 
+async fn a_stored_message_past_its_hop_limit_is_a_dead_letter(client: &Client) {
+    let mailbox = new_mailbox(client);
+    let mut message =
+        Message { id: unique("looping"), from: "a".into(), to: mailbox.name().into(), ..Message::default() };
+    message.envelope.hops = 5;
+    message.envelope.hop_limit = 1;
+    client.messages().store(message).await.unwrap();
+    let status = mailbox.status().await.unwrap();
+    assert_eq!((status.ready, status.dead_letters), (0, 1));
+}
+
 async fn a_message_that_is_stored_again_keeps_its_envelope(client: &Client) {
     let mailbox = new_mailbox(client);
     let messages = client.messages();
@@ -398,6 +409,7 @@ cases! {
     real_time:
     an_envelope_survives_forwarding_until_the_hop_limit,
     gets_lists_and_watches_show_the_envelope,
+    a_stored_message_past_its_hop_limit_is_a_dead_letter,
     a_message_that_is_stored_again_keeps_its_envelope,
     only_a_publication_sets_the_subject,
     the_calls_send_and_ack_are_mail_transactions,

@@ -17,7 +17,7 @@
 //! | `commands` | the CLI: first steps, `doctor`, pipes, input files, the runbooks |
 //! | `dev` | `meshstore dev`: each fault, starts and stops, `dev check`, the fixture |
 //! | `transcripts` | every command that the manual shows, with its output |
-//! | `released` | the data, responses, commands and gRPC API of earlier releases |
+//! | `released` | the copies of the release number |
 //! | `upgrade` | feature levels, peers that are too old, rolling upgrades from the previous release |
 
 mod backups;

@@ -53,6 +53,7 @@ const SUBJECTS = {
         getEntry: 'get',
         tryGet: 'get',
         findOne: 'first',
+        grant: 'grantAccess',
         updateOne: 'modify',
         deleteOne: 'deleteJson',
         updateInBatches: 'inBatches',

@@ -74,7 +74,7 @@ test('a write that is never answered may have been applied', async () => {
 });
 
 test('a call that the nodes lack is tried once at each address', async () => {
-  const counters = await values('unknown', { addresses: [...cluster.addresses, ...cluster.addresses] });
+  const counters = await values('lacking', { addresses: [...cluster.addresses, ...cluster.addresses] });
   let refusalsLeft = 3;
   vi.stubGlobal('fetch', (url, request) => {
     const isLacking = url.endsWith('/Increment') && refusalsLeft-- > 0;

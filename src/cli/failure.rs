@@ -152,12 +152,19 @@ impl Failure {
         let mut stderr = io::stderr().lock();
         // If standard error cannot be written, the exit code still reports the failure.
         let _ = if json {
-            let may_have_applied =
-                matches!(self, Self::Api(error) | Self::WithMessage { error, .. } if error.may_have_applied());
-            let error = json!({ "error": {
+            let call_error = match self {
+                Self::Api(error) | Self::WithMessage { error, .. } => Some(error),
+                _ => None,
+            };
+            let mut fields = json!({
                 "kind": kind, "message": self.to_string(), "hint": self.hint(),
-                "may_have_applied": may_have_applied, "exit_code": code,
-            }});
+                "may_have_applied": call_error.is_some_and(Error::may_have_applied), "exit_code": code,
+            });
+            if let Some((fields, cause)) = fields.as_object_mut().zip(call_error.and_then(|error| error.cause().name()))
+            {
+                fields.insert("cause".into(), cause.into());
+            }
+            let error = json!({ "error": fields });
             writeln!(stderr, "{error}")
         } else {
             let hint = self.hint().map(|hint| format!("\nhint: {hint}")).unwrap_or_default();

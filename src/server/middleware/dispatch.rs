@@ -12,7 +12,7 @@ use futures_util::{
     stream::BoxStream,
 };
 use http::HeaderName;
-use meshstore_api::limits;
+use meshstore_api::{limits, proto::status::unknown_call};
 use prost::Message;
 use tonic::{Response, Status, Streaming, body::Body, metadata::MetadataValue, server::Grpc};
 use tonic_prost::ProstCodec;
@@ -58,7 +58,7 @@ impl Handlers {
                 let request = head.to_http(payload.into_body());
                 handler(head, request).map(Reply::from_http).boxed()
             }
-            (None, _) => ready(Err(Status::unimplemented(format!("unknown method {}", head.path())))).boxed(),
+            (None, _) => ready(Err(unknown_call(head.path()))).boxed(),
         }
     }
 

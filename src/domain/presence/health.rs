@@ -13,7 +13,7 @@ use meshstore_core::View;
 use super::{
     damping::Flaps,
     engine::StoredEngine,
-    last_presence::{self, End, LastPresence},
+    last_presence::{End, LastPresence},
     meshes::Mesh,
 };
 use crate::{
@@ -59,12 +59,8 @@ impl Observer {
     /// Why a node is absent, and since when.
     fn absence(&self, view: &View, node_id: &str, address: &str) -> Result<(NodeState, u64)> {
         let Some(last) = LastPresence::read(view, node_id)?.filter(|last| last.was_at(address)) else {
-            // Of a node that is older than the records of joins, nothing is known.
-            let recorded_since = last_presence::recorded_since(view)?;
-            return Ok(match view.record(&item::key(node_id))?.filter(|node| node.create_revision > recorded_since) {
-                Some(node) => (NodeState::NeverJoined, node.created_at_ms),
-                None => (NodeState::Absent, 0),
-            });
+            let created_at_ms = view.record(&item::key(node_id))?.map_or(0, |record| record.created_at_ms);
+            return Ok((NodeState::NeverJoined, created_at_ms));
         };
         Ok(match last.end() {
             Some(End::Left) => (NodeState::Left, last.updated_at_ms),

@@ -7,7 +7,7 @@
 use meshstore_api::{
     Result,
     model::{
-        Key, Record, ScopeId, features, keyspace,
+        Key, Record, ScopeId, keyspace,
         transaction::{Compare, Operation, Put},
     },
 };
@@ -102,14 +102,6 @@ fn put(key: Key, stored: &StoredLastPresence) -> Operation {
 pub(super) fn begin(node_id: &str, address: &str, process: Process) -> Operation {
     let stored = StoredLastPresence { process, address_hash: xxh3_64(address.as_bytes()), token: 0, end: None };
     put(SCOPE.key(node_id.as_bytes()), &stored)
-}
-
-/// The revision after which every join has left a record; `u64::MAX` if there is none yet.
-pub(super) fn recorded_since(view: &View) -> Result<u64> {
-    /// The feature level that introduced these records.
-    const LEVEL: u32 = 25;
-    let first = view.records(features::SCOPE, &LEVEL.to_be_bytes(), None, 1)?.pop();
-    Ok(first.map_or(u64::MAX, |(_, level)| level.create_revision))
 }
 
 /// Records a presence that has no such record, because it began under an earlier release.

@@ -86,6 +86,12 @@ pub mod client {
     //!
     //! [`Client`](Client#errors) lists the errors with which any call can fail.
 
+    pub use meshstore_api::model::{
+        identity::{Identity, Method},
+        policy::KeyRange,
+        query::Query,
+        schema::Misfit,
+    };
     #[rustfmt::skip]
     pub use meshstore_client::{
         // Connecting, and what all calls share

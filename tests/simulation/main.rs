@@ -43,7 +43,7 @@ const LENGTH: Duration = Duration::from_secs(15);
 /// Number of tests that share the seeds that once found a bug, so that a test runner can run them in parallel.
 const SHARES: usize = 4;
 /// Number of seeds that are derived from the commit.
-const SEEDS_OF_COMMIT: u64 = 8;
+const SEEDS_OF_COMMIT: u64 = 40;
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()

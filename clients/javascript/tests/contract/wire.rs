@@ -172,7 +172,7 @@ pub(super) fn error(json: &Json) -> Error {
         "ConditionFailed" => Error::ConditionFailed(detail("text")),
         "TransactionAborted" => Error::TransactionAborted(detail("text")),
         "QuotaExceeded" => Error::ResourceExhausted {
-            cause: Cause::Overloaded,
+            cause: Cause::from_name(&detail("cause")),
             reason: detail("text"),
             retry_after_ms: detail("retry_after_ms").parse().unwrap(),
         },

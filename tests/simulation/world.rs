@@ -760,7 +760,10 @@ impl Incarnation {
         let runtime = tokio::runtime::Handle::current();
         let ended = server::serve(environment, config, observer, runtime, self.stop.notified()).await;
         let asks = ended.as_ref().err().is_some_and(meshstore_api::error::Fault::asks_for_rebuild);
-        let removed = ended.as_ref().is_err_and(|fault| fault.is_removal());
+        // A node that is removed before it has stored its membership is refused when it joins again, with a plain fault.
+        let is_retired =
+            |fault: &meshstore_api::error::Fault| fault.is_removal() || fault.to_string().contains("its id is retired");
+        let removed = ended.as_ref().is_err_and(is_retired);
         let reason = ended.err().map_or_else(|| "it was told to".to_string(), |fault| fault.to_string());
         // A broken disk is part of the plan, and a removed node stops with a message; anything else is a bug.
         then.set(if asks { Some(AfterStop::Again) } else { removed.then_some(AfterStop::Nothing) });

@@ -22,9 +22,6 @@ use super::{
 /// Pause between two attempts to invite a node.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// How often a refused invitation is repeated. It is also refused while the node has not started, or cannot be reached.
-const MAX_REFUSALS: u32 = 30;
-
 /// One change of the membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Churn {
@@ -129,15 +126,14 @@ pub fn is_invited(id: u64) -> bool {
 
 /// Invites a started node, and retries until it is a member, since the node does not request to join by itself.
 async fn invite(client: &Client, id: u64) -> meshstore::Result<()> {
-    let mut refusals: u32 = 0;
     loop {
         match client.cluster().add(id, format!("n{id}:7501"), false).await {
             Ok(_) => return Ok(()),
-            Err(refusal @ Error::Refused(_)) if refusals == MAX_REFUSALS => return Err(refusal),
-            Err(Error::Refused(_)) => refusals += 1,
-            Err(_) => {}
+            Err(Error::Refused(reason)) if !reason.contains("start the node there first") => {
+                return Err(Error::Refused(reason));
+            }
+            Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
         }
-        tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
 

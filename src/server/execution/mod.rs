@@ -182,7 +182,9 @@ pub async fn change<C: Core, T>(
 /// [`change`] for a write that was built without reading anything, and so has no guards of its own that could fail again and again.
 pub(crate) async fn write<C: Core>(core: &C, caller: Caller, write: Write) -> Result<Done<()>> {
     let decide = |_: &View| Ok(Decision { write: Some(write.clone()), found: () });
-    change(core, caller, DependsOn::at_least_for(&write), decide).await
+    // Boxed, since the futures around it would each copy it.
+    let done = Box::pin(decide_and_propose(core, caller, DependsOn::at_least_for(&write), decide, |_| None));
+    done.await.map(|(done, _)| done)
 }
 
 /// The loop of [`change`]. `encode` returns the result of a decision that the session should store. The second return
@@ -286,7 +288,7 @@ impl<'c, C: Core> Change<'c, C> {
             self.scope_lock = ScopeLock::Locked(wait_for_turn(lock, others, deadline).await?);
         }
         match self.needs_newest {
-            true => Ok(self.core.read(ReadMode::Linearizable, None, deadline).await?.0),
+            true => Ok(Box::pin(self.core.read(ReadMode::Linearizable, None, deadline)).await?.0),
             false => self.core.local_view_until(deadline),
         }
     }

@@ -1,6 +1,5 @@
 //! [`Core`]: what calls need of a store. A node implements it, and so does each backend that needs no cluster.
 
-use futures_util::TryFutureExt as _;
 use meshstore_api::{
     Result,
     model::{Outcome, ReadMode, ReadStamp, ScopeId, consensus_log::ProposalPosition, session::Attempt},
@@ -84,7 +83,7 @@ pub trait Core: Send + Sync {
     }
 }
 
-// These return the node's own futures: an `async fn` around one would hold a second copy of its arguments.
+// Most of these return the node's own futures: an `async fn` around one would hold a second copy of its arguments.
 impl Core for Node {
     fn local_view(&self) -> Result<View> {
         Self::local_view(self)
@@ -111,9 +110,9 @@ impl Core for Node {
         Self::read(self, mode, revision, deadline)
     }
 
-    fn propose(&self, request: Request, deadline: Instant) -> impl Future<Output = Result<Proposed>> + Send {
-        let proposed = |Receipt { outcome, location }| Proposed { outcome, position: Some(location) };
-        self.propose_for_receipt(request, deadline).map_ok(proposed)
+    async fn propose(&self, request: Request, deadline: Instant) -> Result<Proposed> {
+        let Receipt { outcome, location } = self.propose_for_receipt(request, deadline).await?;
+        Ok(Proposed { outcome, position: Some(location) })
     }
 
     fn refuse(

@@ -160,8 +160,8 @@ pub enum DependsOn {
 }
 
 impl DependsOn {
-    /// What a write depends on that contains this one, if its layer relies only on guards. [`change`] finds that out by itself, but
-    /// then has to decide twice.
+    /// `View` if `write` needs a complete state, otherwise `Guards`. [`change`] would find that out by itself, but only by deciding
+    /// twice.
     pub(crate) fn at_least_for(write: &Write) -> Self {
         if write.needs_complete_state() { Self::View } else { Self::Guards }
     }

@@ -120,7 +120,15 @@ impl Topology {
             let text = "the change removes more nodes that are present than a transaction can: make it outside of one";
             return Err(Error::Refused(text.into()));
         }
-        let decide = |view: &View| Ok(Decision { write: presence::end_before(view, &write)?, found: () });
+        // It has the guards of `write`, which would fail again after a lost race. So it is proposed only once.
+        let untried = Mutex::new(Some(write));
+        let decide = |view: &View| {
+            let ending = match untried.lock().unwrap_or_else(PoisonError::into_inner).take() {
+                Some(write) => presence::end_before(view, &write)?,
+                None => None,
+            };
+            Ok(Decision { write: ending, found: () })
+        };
         execution::change(self.node.as_ref(), change.caller.for_step(), DependsOn::Guards, decide).await.map(drop)
     }
 

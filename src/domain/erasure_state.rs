@@ -83,7 +83,7 @@ impl Stage {
 pub struct Order {
     /// The principal that requested it.
     pub by: String,
-    /// The targets that keep their history. Each is a history target or `topology`.
+    /// The targets that keep their history. Each is a history target, `topology` or `audit`.
     pub keep: Vec<String>,
     /// Whether the audit trail is deleted, too.
     pub audit: bool,

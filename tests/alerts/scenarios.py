@@ -225,7 +225,7 @@ def erasure_is_stuck(cluster: Cluster) -> None:
     cluster.start()
     set_aside = cluster.data(1) / "set-aside-1"
     set_aside.mkdir()
-    assert cluster.run("erase", "--confirm", "--no-wait")
+    assert cluster.run("erase", "--confirm", "--keep=audit", "--no-wait")
     cluster.expect("ErasureStuck")
     set_aside.rmdir()
     cluster.silent()

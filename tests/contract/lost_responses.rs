@@ -73,7 +73,7 @@ async fn lose_every_response(size: Size) {
 
     // An erasure deletes even the stored results that the client has not confirmed, so it comes last.
     script.calls.clear();
-    script.write("Erasure/Erase", json!({})).await;
+    script.write("Erasure/Erase", json!({"keep": ["audit"]})).await;
     script.change_leader().await;
     script.retry_all().await;
     let has_results = |keyspace: &v1::KeyspaceStatus| keyspace.name == "session_results" && keyspace.records > 0;

@@ -47,7 +47,7 @@ async fn rotate(plan: &Plan, client: &Client, node: u64, keys: &KeyFile) {
 async fn erase(plan: &Plan, client: &Client) {
     while !*plan.healed.lock().unwrap() {
         sleep(LENGTH / 4).await;
-        while client.cluster().erase(vec![], false).await.is_err() {
+        while client.cluster().erase(vec!["audit".into()], false).await.is_err() {
             sleep(POLL).await;
         }
         while !client.cluster().erasure().await.is_ok_and(|erasure| erasure.stage.is_empty()) {

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use clap::{ArgGroup, Args};
 use meshstore_api::proto::v1::ShowErasureResponse as Erasure;
 use meshstore_client::Client;
+use meshstore_domain::erasure::KEEP_AUDIT;
 use meshstore_platform::Environment;
 use meshstore_server::backup::Location;
 use serde_json::json;
@@ -24,8 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
     after_help = "Delete the data first. The command then discards all histories and older versions up to now, and has every node \
                   rewrite its log and its files. The cluster serves meanwhile, and continues if the command is interrupted. It \
                   deletes no backups, but names those that still have the data.\n\nExamples:\n  \
-                  meshstore erase --confirm\n  \
-                  meshstore erase --confirm --audit --keep config --keep topology\n  \
+                  meshstore erase --confirm --audit\n  \
+                  meshstore erase --confirm --keep audit --keep config --keep topology\n  \
                   meshstore erase --status --backups /srv/backups"
 )]
 pub(crate) struct Erase {
@@ -36,10 +37,10 @@ pub(crate) struct Erase {
     #[arg(long, conflicts_with_all = ["keep", "audit", "no_wait"])]
     status: bool,
     /// Keep the history of this target, including its deleted data: namespace:NAME, collection:SERVICE.NAME, state, node-state,
-    /// route, config, messages or topology. May be repeated
+    /// route, config, messages, topology or audit. May be repeated
     #[arg(long, value_name = "TARGET")]
     keep: Vec<String>,
-    /// Also delete the audit trail up to now, which has the ids and filters of calls
+    /// Delete the audit trail up to now, which has the ids and filters of calls; give this or --keep audit
     #[arg(long)]
     audit: bool,
     /// Search this backup location in addition to the one in cluster.toml. May be repeated
@@ -164,10 +165,10 @@ async fn report(session: &Session, client: &Client, erasure: &Erasure, locations
 }
 
 fn remaining_copies(erasure: &Erasure, copies: Copies) -> Vec<String> {
-    let mut lines: Vec<String> =
-        erasure.keep.iter().map(|target| format!("the past of {target}, which was kept")).collect();
+    let kept_histories = erasure.keep.iter().filter(|target| *target != KEEP_AUDIT);
+    let mut lines: Vec<String> = kept_histories.map(|target| format!("the past of {target}, which was kept")).collect();
     if !erasure.audit {
-        lines.push("the audit trail, if a call named it in an id or a filter; --audit deletes the trail".into());
+        lines.push("the audit trail, which was kept".into());
     }
     lines.extend(
         copies.removed_nodes.iter().map(|node| format!("the disk of node {node}, which is no longer a member")),

@@ -170,10 +170,11 @@ impl Cluster {
     }
 
     /// Starts erasing all data that has been deleted or overwritten so far. This discards all histories and older
-    /// versions, except those of the targets in `keep`. With `audit`, it also discards the audit trail.
+    /// versions, except those of the targets in `keep`. With `audit`, it also discards the audit trail; without, `keep`
+    /// must name `"audit"`.
     /// [`erasure`](Self::erasure) reports when the erasure is complete.
     ///
-    /// Errors: `InvalidArgument` or `NotFound` for a target.
+    /// Errors: `InvalidArgument` or `NotFound` for a target; `InvalidArgument` if the audit trail is neither discarded nor kept.
     pub async fn erase(&self, keep: Vec<String>, audit: bool) -> Result<Written> {
         self.client.write(v1::EraseRequest { attempt: None, keep, audit }).await
     }

@@ -22,7 +22,11 @@ use crate::{
     history, topology,
 };
 
-/// Begins an erasure, replacing the previous one. Errors: `InvalidArgument` or `NotFound` for a target in `order.keep`.
+/// The target in [`Order::keep`] that stands for the audit trail.
+pub const KEEP_AUDIT: &str = "audit";
+
+/// Begins an erasure, replacing the previous one. Errors: `InvalidArgument` or `NotFound` for a target in `order.keep`;
+/// `InvalidArgument` unless the order either deletes the audit trail or keeps it.
 pub fn begin(view: &View, order: Order) -> Result<Write> {
     if order.keep.len() > limits::PAGE_DEFAULT {
         let rule = format!("at most {} targets", limits::PAGE_DEFAULT);
@@ -33,11 +37,17 @@ pub fn begin(view: &View, order: Order) -> Result<Write> {
         match target.parse::<HistoryTarget>() {
             Ok(target) => kept_scopes.extend(history::scopes_of(view, &target)?),
             Err(_) if target == "topology" => kept_scopes.push(topology::history::scope()),
+            Err(_) if target == KEEP_AUDIT => {}
             Err(_) => {
-                let rule = "must be namespace:NAME, collection:SERVICE.NAME, state, node-state, route, config, messages or topology";
+                let rule = "must be namespace:NAME, collection:SERVICE.NAME, state, node-state, route, config, messages, topology or audit";
                 return Err(Error::invalid("keep", target, rule));
             }
         }
+    }
+    if order.audit == order.keep.iter().any(|target| target == KEEP_AUDIT) {
+        let rule = "the audit trail has the ids and filters of calls, and so may have the data: either delete it (--audit), \
+                    or keep it (--keep audit)";
+        return Err(Error::invalid("audit", "", rule));
     }
     Ok(Erasure::begin(order, kept_scopes))
 }

@@ -85,7 +85,7 @@ async fn erasure_resumes_after_a_kill_and_loses_no_write() {
     let mut cluster = start(3, EAGER, None).await;
     let mut load = Load::start(&cluster, 200);
     succeed(&cluster, &format!("m config save c '\"{}\"'; m config delete c", mark("config")));
-    succeed(&cluster, "m erase --confirm --no-wait");
+    succeed(&cluster, "m erase --confirm --keep audit --no-wait");
     for _ in 0..2 {
         load.more(300).await;
         cluster.kill_all();
@@ -113,7 +113,12 @@ async fn reads_of_erased_history_fail_and_reads_of_retained_history_succeed() {
     let before = revision(&cluster).await;
     write(122);
     expect(&cluster, "m erase --confirm --keep namespace:absent", 3, "absent");
-    expect(&cluster, "m erase --confirm --keep route --keep namespace:kept", 0, "the past of route, which was kept");
+    expect(
+        &cluster,
+        "m erase --confirm --audit --keep route --keep namespace:kept",
+        0,
+        "the past of route, which was kept",
+    );
     let after = revision(&cluster).await;
     write(133);
     for (read, reason) in [
@@ -130,6 +135,22 @@ async fn reads_of_erased_history_fail_and_reads_of_retained_history_succeed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_erasure_deletes_the_audit_trail_or_was_told_to_keep_it() {
+    let cluster = start(1, Settings::default(), None).await;
+    let script = r#"m broker declare shop.users; m doc insert shop.users '{"mail": "ada@example.org"}'
+        m doc find shop.users '{"mail": "ada@example.org"}'; m doc delete shop.users '{"mail": "ada@example.org"}'"#;
+    succeed(&cluster, script);
+    for undecided in ["", "--audit --keep audit"] {
+        expect(&cluster, &format!("m erase --confirm {undecided}"), 2, "--keep audit");
+    }
+    expect(&cluster, "m erase --status", 5, "has had no erasure");
+    expect(&cluster, "m erase --confirm --keep audit", 0, "the audit trail, which was kept");
+    assert_eq!(succeed(&cluster, "m audit list --all").matches("ada@example.org").count(), 2);
+    succeed(&cluster, "m erase --confirm --audit");
+    assert!(!succeed(&cluster, "m audit list --all").contains("ada@example.org"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn erasure_lists_the_backups_that_still_have_the_data() {
     let cluster =
         start(1, Settings { storage: "", raft: "[backup]\nplace = 'scheduled'\ntrial_every = 0\n" }, None).await;
@@ -139,7 +160,7 @@ async fn erasure_lists_the_backups_that_still_have_the_data() {
         for to in scheduled manual manual/own.backup; do m backup create $to; done; m state delete s",
     );
     let named = |script: &str| serde_json::from_str::<Value>(&succeed(&cluster, script)).unwrap()["backups"].clone();
-    let before = named("m erase --confirm --backups manual --json 2>/dev/null");
+    let before = named("m erase --confirm --keep audit --backups manual --json 2>/dev/null");
     assert!(
         ["scheduled/2", "manual/2", "manual/own.backup"].iter().all(|place| before.to_string().contains(place)),
         "{before}"
@@ -153,7 +174,7 @@ async fn erasure_is_incomplete_while_data_is_set_aside() {
     let cluster = start(1, Settings::default(), None).await;
     let set_aside = cluster.nodes[0].data.join("set-aside-1");
     fs::create_dir(&set_aside).unwrap();
-    succeed(&cluster, "m erase --confirm --no-wait");
+    succeed(&cluster, "m erase --confirm --keep audit --no-wait");
     until("the rewrite", async || cluster.nodes[0].log().contains("rewrote all files").then_some(())).await;
     expect(&cluster, "m erase --status", 5, "waiting for you to remove");
     expect(&cluster, "m doctor --json || true", 0, "is not erased yet");
@@ -173,7 +194,7 @@ async fn erasure_is_incomplete_while_data_is_set_aside() {
 async fn erasure_waits_for_a_transaction_that_can_still_read_the_data() {
     let cluster = start(1, Settings::default(), None).await;
     succeed(&cluster, "m kv set k 1; m kv begin --open 2m >open; m kv get k --transaction $(cat open); m kv delete k");
-    succeed(&cluster, "m erase --confirm --no-wait");
+    succeed(&cluster, "m erase --confirm --keep audit --no-wait");
     let client = cluster.client();
     let waits = async || {
         client.cluster().erasure().await.ok().filter(|erasure| erasure.node_stage.contains("transactions are open for"))
@@ -196,7 +217,7 @@ async fn a_mesh_still_has_to_converge_and_is_replayed_in_order() {
     let behind =
         || expect(&cluster, "m mesh converged lab --within 1s 2>&1 | grep -o 'not applied revision [0-9]*'", 0, "");
     let before = behind();
-    succeed(&cluster, "m erase --confirm");
+    succeed(&cluster, "m erase --confirm --keep audit");
     assert_eq!(behind(), before);
     let replayed = succeed(&cluster, "m watch topology --after 0 --count 1");
     assert!(replayed.find("mesh lab").unwrap() < replayed.find("node first").unwrap(), "{replayed}");
@@ -209,7 +230,7 @@ async fn a_cursor_in_continuous_use_does_not_block_erasure() {
     let first = succeed(&cluster, "m kv set a 1 >/dev/null; m kv set b 1 >/dev/null; m kv list --limit 1 --json");
     let next =
         format!("m kv list --limit 1 --cursor {}", serde_json::from_str::<Value>(&first).unwrap()["next_cursor"]);
-    succeed(&cluster, "m kv delete b; m erase --confirm --no-wait");
+    succeed(&cluster, "m kv delete b; m erase --confirm --keep audit --no-wait");
     let client = cluster.client();
     let waits = async || client.cluster().erasure().await.ok().filter(|erasure| erasure.node_stage.contains("cursors"));
     until("the erasure to wait", waits).await;

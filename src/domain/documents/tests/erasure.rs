@@ -57,7 +57,7 @@ fn stop_at_deleted_document(store: &mut Store, mut job: impl Sweep) {
 #[track_caller]
 fn erase(store: &mut Store, trace: &str) {
     assert!(has(store, trace), "there is nothing to erase");
-    let order = Order { by: "admin".into(), keep: vec![], audit: false };
+    let order = Order { by: "admin".into(), keep: vec!["audit".into()], audit: false };
     store.0.put(erasure::begin(&store.0.view(9), order).unwrap());
     store.sweep(Erase::default());
     assert!(!has(store, trace));

@@ -28,7 +28,8 @@ use futures_util::future::BoxFuture;
 use meshstore_api::{error::Fault, model::audit::Rules};
 use meshstore_core::View;
 use meshstore_domain::{
-    audit, documents, kv, mesh,
+    audit::{Chain, seal::Seals},
+    documents, kv, mesh,
     presence::upkeep::{ReuseLinks, Upkeep},
     topology,
 };
@@ -322,7 +323,8 @@ pub fn start_leader_jobs(node: &Node, audited: Rules) {
     node.spawn_sweep("trimming of histories", meshstore_domain::history::Trim::with_marks(marks.clone()));
     node.spawn_result_sweep();
     node.spawn_sweep("erasure", meshstore_domain::erasure::Erase::with_marks(marks.clone()));
-    node.spawn_sweep("seals of the audit trail", audit::seal::Seals::with_marks(audited, marks));
+    node.spawn_sweep("seals of audited changes", Seals::with_marks(Chain::Changes, audited, marks.clone()));
+    node.spawn_sweep("seals of audited reads", Seals::with_marks(Chain::Reads, audited, marks));
 }
 
 async fn shut_down(

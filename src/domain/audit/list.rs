@@ -1,12 +1,15 @@
-//! Lists the audit trail page by page, in the order in which it was written.
+//! Lists the audit trail page by page, in the order in which it was written, by merging its chains.
 //!
 //! There are no indexes, since each would slow down every change. Sealed ranges that are deleted or outside the
 //! requested time range are skipped, and everything else is scanned. If few entries match, a page ends early, which
 //! bounds the work per call.
 
+use std::collections::VecDeque;
+
 use meshstore_api::{
     Error, Result, limits,
     model::{
+        Key, Record,
         audit::{AuditFilter, Audited, OPERATIONS, is_operation},
         keyspace,
         mesh::{Page, PageRequest},
@@ -15,7 +18,7 @@ use meshstore_api::{
 use meshstore_core::View;
 
 use super::{
-    POSITION_BYTES, RECORDS, SEALS, decode_position, encode_position, entries,
+    Chain, POSITION_BYTES, decode_position, encode_position, entries,
     seal::{StoredSeal, first_retained},
 };
 use crate::{
@@ -77,144 +80,164 @@ impl List {
     /// Reads the page. It may be shorter than requested, even empty, without being the last. Errors: `InvalidArgument`
     /// for a cursor that this store did not issue.
     pub fn read(&self, view: &View) -> Result<Page<Audited>> {
-        let mut after = Vec::new();
         if let Some(cursor) = &self.after {
             cursor.check_revision(view)?;
-            after = cursor.position.to_vec();
-        }
-        if self.newest_first {
-            return self.read_backward(view, self.after.is_some().then_some(after));
         }
         // A position consists of the record's key and the number of the entry in the record.
-        let mut start = after.get(..POSITION_BYTES).unwrap_or_default().to_vec().max(first_retained(view)?);
+        let mut last = self.after.as_ref().map(|cursor| cursor.position.to_vec());
+        let last_record = last.as_ref().map(|last| last.get(..POSITION_BYTES).unwrap_or_default());
+        let mut changes = Scan::new(self, view, Chain::Changes, last_record)?;
+        let mut reads = Scan::new(self, view, Chain::Reads, last_record)?;
         let mut items = Vec::new();
         let mut bytes = 0;
         let mut examined = 0;
-        loop {
-            start = self.skip_sealed_ranges(view, start)?;
-            let records = view.records(RECORDS, &start, None, READ_BATCH)?;
-            let ended = records.len() < READ_BATCH;
-            for (key, record) in records {
-                let (recorded, ordinal) = decode_position(&key.user_bytes());
-                start = successor(&key.user_bytes());
-                for (part, entry) in (0..).zip(entries(&key, &record)) {
-                    let position = [encode_position(recorded, ordinal), u32::to_be_bytes(part).to_vec()].concat();
-                    examined += 1;
-                    if position <= after || !self.filter.selects(&entry) {
-                        continue;
-                    }
-                    if items.len() == self.limit || bytes >= limits::PAGE_BYTES {
-                        return Ok(self.page(view, items, Some(after)));
-                    }
-                    bytes += entry.filter.len() + entry.collection.len() + ENTRY_OVERHEAD_BYTES;
-                    items.push(Audited { recorded, ordinal, part, entry });
-                    after = position;
-                }
-                if examined >= MAX_EXAMINED {
-                    let record_end = [encode_position(recorded, ordinal), vec![0xFF; 4]].concat();
-                    return Ok(self.page(view, items, Some(record_end)));
-                }
-            }
-            if ended {
-                return Ok(self.page(view, items, None));
-            }
-        }
-    }
-
-    /// Reads a page backwards, beginning with the newest entry. `before`: where the previous page ended.
-    fn read_backward(&self, view: &View, mut before: Option<Vec<u8>>) -> Result<Page<Audited>> {
-        let mut end = before.as_ref().map(|before| successor(before.get(..POSITION_BYTES).unwrap_or_default()));
-        let mut items = Vec::new();
-        let mut bytes = 0;
-        let mut examined = 0;
-        let start = first_retained(view)?;
-        loop {
-            end = end.map(|end| self.skip_sealed_ranges_backward(view, &start, end)).transpose()?;
-            let records = view.records_back(RECORDS, &start, end.as_deref(), READ_BATCH)?;
-            let ended = records.len() < READ_BATCH;
-            for (key, record) in records {
-                // An entry is never later than its record, apart from differences between clocks.
-                if self
-                    .filter
-                    .since_ms
-                    .is_some_and(|since| record.created_at_ms.saturating_add(MAX_CLOCK_SKEW_MS) < since)
-                {
-                    return Ok(self.page(view, items, None));
-                }
-                let (recorded, ordinal) = decode_position(&key.user_bytes());
-                end = Some(key.user_bytes().to_vec());
-                let parts: Vec<_> = (0..).zip(entries(&key, &record)).collect();
-                for (part, entry) in parts.into_iter().rev() {
-                    let position = [encode_position(recorded, ordinal), u32::to_be_bytes(part).to_vec()].concat();
-                    examined += 1;
-                    if before.as_ref().is_some_and(|before| position >= *before) || !self.filter.selects(&entry) {
-                        continue;
-                    }
-                    if items.len() == self.limit || bytes >= limits::PAGE_BYTES {
-                        return Ok(self.page(view, items, before));
-                    }
-                    bytes += entry.filter.len() + entry.collection.len() + ENTRY_OVERHEAD_BYTES;
-                    items.push(Audited { recorded, ordinal, part, entry });
-                    before = Some(position);
-                }
-                if examined >= MAX_EXAMINED {
-                    let record_start = [encode_position(recorded, ordinal), vec![0; 4]].concat();
-                    return Ok(self.page(view, items, Some(record_start)));
-                }
-            }
-            if ended {
-                return Ok(self.page(view, items, None));
-            }
-        }
-    }
-
-    /// Skips sealed ranges outside the filter's time range. Returns the key at which to continue.
-    fn skip_sealed_ranges(&self, view: &View, mut start: Vec<u8>) -> Result<Vec<u8>> {
-        if self.filter.since_ms.is_none() && self.filter.until_ms.is_none() {
-            return Ok(start);
-        }
-        let mut batch_size = 1;
-        loop {
-            let seals = view.records(SEALS, &start, None, batch_size)?;
-            let ended = seals.len() < batch_size;
-            for (key, record) in seals {
-                // The time range of a damaged seal is unknown, so its records cannot be skipped.
-                let Some(seal) = StoredSeal::decode(&record) else { return Ok(start) };
-                let (first_ms, last_ms) = seal.times();
-                if self.filter.overlaps(first_ms, last_ms) {
-                    return Ok(start);
-                }
-                start = successor(&key.user_bytes());
-            }
-            if ended {
-                return Ok(start);
-            }
-            batch_size = READ_BATCH;
-        }
-    }
-
-    /// Moves `end` back over sealed ranges outside the filter's time range, but not beyond `start`.
-    fn skip_sealed_ranges_backward(&self, view: &View, start: &[u8], mut end: Vec<u8>) -> Result<Vec<u8>> {
-        let mut covering = None;
-        if self.filter.until_ms.is_some() {
-            covering = view.records(SEALS, &end, None, 1)?.pop().and_then(|(_, record)| StoredSeal::decode(&record));
-        }
-        while let Some(seal) = covering.filter(|_| end.as_slice() > start) {
-            let (first_ms, last_ms) = seal.times();
-            let range_start = successor(&seal.previous);
-            // A forged seal may point forward.
-            if self.filter.overlaps(first_ms, last_ms) || range_start >= end {
+        while let Some((key, record)) = self.next_record(&mut changes, &mut reads)? {
+            // An entry is never later than its record, apart from differences between clocks.
+            let latest_ms = record.created_at_ms.saturating_add(MAX_CLOCK_SKEW_MS);
+            if self.newest_first && self.filter.since_ms.is_some_and(|since| latest_ms < since) {
                 break;
             }
-            end = range_start;
-            covering = StoredSeal::read(view, &seal.previous)?;
+            let (recorded, ordinal) = decode_position(&key.user_bytes());
+            let mut parts: Vec<(u32, _)> = (0..).zip(entries(&key, &record)).collect();
+            if self.newest_first {
+                parts.reverse();
+            }
+            for (part, entry) in parts {
+                let position = [encode_position(recorded, ordinal), part.to_be_bytes().to_vec()].concat();
+                if last.as_ref().is_some_and(|last| !self.precedes(last, &position)) {
+                    continue;
+                }
+                examined += 1;
+                if self.filter.selects(&entry) {
+                    if items.len() == self.limit || bytes >= limits::PAGE_BYTES {
+                        return Ok(self.page(view, items, last));
+                    }
+                    bytes += entry.filter.len() + entry.collection.len() + ENTRY_OVERHEAD_BYTES;
+                    items.push(Audited { recorded, ordinal, part, entry });
+                }
+                last = Some(position);
+            }
+            if examined >= MAX_EXAMINED {
+                return Ok(self.page(view, items, last));
+            }
         }
-        Ok(end.max(start.to_vec()))
+        Ok(self.page(view, items, None))
+    }
+
+    /// Whether one position comes before another in the order of this list.
+    fn precedes(&self, one: &[u8], other: &[u8]) -> bool {
+        if self.newest_first { one > other } else { one < other }
+    }
+
+    fn next_record(&self, changes: &mut Scan<'_>, reads: &mut Scan<'_>) -> Result<Option<(Key, Record)>> {
+        let is_read_next = match (changes.peek()?, reads.peek()?) {
+            (Some(change), Some(read)) => self.precedes(&read.user_bytes(), &change.user_bytes()),
+            (change, _) => change.is_none(),
+        };
+        Ok(if is_read_next { reads.batch.pop_front() } else { changes.batch.pop_front() })
     }
 
     fn page(&self, view: &View, items: Vec<Audited>, last: Option<Vec<u8>>) -> Page<Audited> {
         let revision = view.revision();
         let cursor = |position: Vec<u8>| Cursor { revision, fingerprint: self.fingerprint, position: position.into() };
         Page { items, next_cursor: last.map(|last| cursor(last).encode()).unwrap_or_default(), revision }
+    }
+}
+
+/// Reads the records of one chain in the order of a list, skipping sealed ranges outside the filter's time range.
+struct Scan<'a> {
+    list: &'a List,
+    view: &'a View,
+    chain: Chain,
+    /// The range of keys that is not read yet.
+    start: Vec<u8>,
+    end: Option<Vec<u8>>,
+    batch: VecDeque<(Key, Record)>,
+    is_last_batch: bool,
+}
+
+impl<'a> Scan<'a> {
+    /// Begins at the record with the key `from`, or at the beginning of the list.
+    fn new(list: &'a List, view: &'a View, chain: Chain, from: Option<&[u8]>) -> Result<Self> {
+        let retained = first_retained(view, chain)?;
+        let (start, end) = match list.newest_first {
+            true => (retained, from.map(successor)),
+            false => (retained.max(from.unwrap_or_default().to_vec()), None),
+        };
+        Ok(Self { list, view, chain, start, end, batch: VecDeque::new(), is_last_batch: false })
+    }
+
+    /// The key of the next record, which is then the first of `batch`.
+    fn peek(&mut self) -> Result<Option<&Key>> {
+        if self.batch.is_empty() && !self.is_last_batch {
+            self.batch = if self.list.newest_first { self.read_backward()? } else { self.read_forward()? }.into();
+            self.is_last_batch = self.batch.len() < READ_BATCH;
+        }
+        Ok(self.batch.front().map(|(key, _)| key))
+    }
+
+    fn read_forward(&mut self) -> Result<Vec<(Key, Record)>> {
+        self.skip_forward()?;
+        let records = self.view.records(self.chain.records(), &self.start, None, READ_BATCH)?;
+        if let Some((key, _)) = records.last() {
+            self.start = successor(&key.user_bytes());
+        }
+        Ok(records)
+    }
+
+    fn read_backward(&mut self) -> Result<Vec<(Key, Record)>> {
+        self.end = self.end.take().map(|end| self.skip_backward(end)).transpose()?;
+        let records = self.view.records_back(self.chain.records(), &self.start, self.end.as_deref(), READ_BATCH)?;
+        if let Some((key, _)) = records.last() {
+            self.end = Some(key.user_bytes().to_vec());
+        }
+        Ok(records)
+    }
+
+    /// Moves `start` over sealed ranges outside the filter's time range.
+    fn skip_forward(&mut self) -> Result<()> {
+        let filter = &self.list.filter;
+        if filter.since_ms.is_none() && filter.until_ms.is_none() {
+            return Ok(());
+        }
+        let mut batch_size = 1;
+        loop {
+            let seals = self.view.records(self.chain.seals(), &self.start, None, batch_size)?;
+            let ended = seals.len() < batch_size;
+            for (key, record) in seals {
+                // The time range of a damaged seal is unknown, so its records cannot be skipped.
+                let Some(seal) = StoredSeal::decode(&record) else { return Ok(()) };
+                let (first_ms, last_ms) = seal.times();
+                if filter.overlaps(first_ms, last_ms) {
+                    return Ok(());
+                }
+                self.start = successor(&key.user_bytes());
+            }
+            if ended {
+                return Ok(());
+            }
+            batch_size = READ_BATCH;
+        }
+    }
+
+    /// Moves `end` back over sealed ranges outside the filter's time range, but not beyond `start`.
+    fn skip_backward(&self, mut end: Vec<u8>) -> Result<Vec<u8>> {
+        let filter = &self.list.filter;
+        let mut covering = None;
+        if filter.until_ms.is_some() {
+            let next = self.view.records(self.chain.seals(), &end, None, 1)?.pop();
+            covering = next.and_then(|(_, record)| StoredSeal::decode(&record));
+        }
+        while let Some(seal) = covering.filter(|_| end > self.start) {
+            let (first_ms, last_ms) = seal.times();
+            let range_start = successor(&seal.previous);
+            // A forged seal may point forward.
+            if filter.overlaps(first_ms, last_ms) || range_start >= end {
+                break;
+            }
+            end = range_start;
+            covering = StoredSeal::read(self.view, self.chain, &seal.previous)?;
+        }
+        Ok(end.max(self.start.clone()))
     }
 }

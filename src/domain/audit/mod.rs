@@ -5,6 +5,9 @@
 //! revision, so concurrent writers do not conflict. Calls that change nothing (reads, rejected requests) are buffered
 //! by the server, and stored in batches ([`record_batch`]).
 //!
+//! The two kinds of records are in separate [chains](Chain), each with its own seals and size limit, so that no number of
+//! reads can push out the record of a change.
+//!
 //! [`seal`] protects the records against tampering and deletes old ones, [`verify`] checks the trail against its seals, and
 //! [`list`] shows it.
 //!
@@ -12,7 +15,7 @@
 //! truncated, and only cluster administrators may read the trail. Operations are recorded as text, so that an older
 //! release can read records of operations that it does not know.
 
-pub(crate) mod erase;
+pub mod erase;
 pub mod list;
 pub mod seal;
 pub mod verify;
@@ -21,7 +24,7 @@ use bytes::{BufMut, Bytes};
 use meshstore_api::model::{
     Key, OperationResult, Outcome, Record, ScopeId,
     audit::Entry,
-    keyspace::{self, NO_SCOPE},
+    keyspace,
     text::shortened,
     transaction::{Compare, Operation, Put, Relation, Transaction},
 };
@@ -31,16 +34,43 @@ use serde_json::json;
 
 use crate::{AffectedCollection, Write};
 
-const RECORDS: ScopeId = ScopeId::new(keyspace::AUDIT, NO_SCOPE);
-const SEALS: ScopeId = ScopeId::new(keyspace::AUDIT_SEALS, NO_SCOPE);
-const MARKS: ScopeId = ScopeId::new(keyspace::AUDIT_MARKS, NO_SCOPE);
-
 /// Length of the position of a record: its revision and ordinal.
 const POSITION_BYTES: usize = 12;
 /// Maximum length of a text field of an entry, in bytes. Longer values are truncated.
 const TEXT_BYTES: usize = 512;
 /// Max entries in one record.
 const ENTRIES_PER_RECORD: usize = 128;
+
+/// A part of the trail that is sealed, and deleted, on its own. Its number is its scope in the keyspaces of the trail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Chain {
+    /// The records that changes wrote.
+    Changes = 0,
+    /// The batches of calls that changed nothing.
+    Reads = 1,
+}
+
+impl Chain {
+    const ALL: [Self; 2] = [Self::Changes, Self::Reads];
+
+    fn records(self) -> ScopeId {
+        ScopeId::new(keyspace::AUDIT, self as u32)
+    }
+
+    fn seals(self) -> ScopeId {
+        ScopeId::new(keyspace::AUDIT_SEALS, self as u32)
+    }
+
+    fn marks(self) -> ScopeId {
+        ScopeId::new(keyspace::AUDIT_MARKS, self as u32)
+    }
+
+    /// The operation that adds entries, at the revision of its transaction.
+    fn record(self, entries: Vec<Entry>) -> Operation {
+        let value = codec::encode(Kind::AuditRecord, &StoredRecord { entries });
+        Operation::PutStamped { prefix: self.records().key(b""), put: Put::value(value) }
+    }
+}
 
 /// A record of the trail. Its stored format is frozen (kind `AuditRecord`, version 1).
 #[derive(Serialize, Deserialize)]
@@ -59,18 +89,12 @@ impl Write {
     #[must_use]
     pub fn audited(mut self, entry: &Entry) -> Self {
         let operations = &mut self.transaction.then;
-        operations.push(record(match self.affected.split_first() {
+        operations.push(Chain::Changes.record(match self.affected.split_first() {
             None => vec![Entry { count: count_changes(operations), ..entry.clone() }],
             Some((first, others)) => entries_per_collection(entry, first, others),
         }));
         self
     }
-}
-
-/// The operation that adds entries to the trail, at the revision of its transaction.
-fn record(entries: Vec<Entry>) -> Operation {
-    let value = codec::encode(Kind::AuditRecord, &StoredRecord { entries });
-    Operation::PutStamped { prefix: RECORDS.key(b""), put: Put::value(value) }
 }
 
 /// How many documents, collections and values a transaction changes.
@@ -102,7 +126,8 @@ fn entries_per_collection(entry: &Entry, first: &AffectedCollection, others: &[A
 /// Removes the result of writing the audit record from an outcome. It is the last result.
 pub fn strip_result(mut outcome: Outcome) -> Outcome {
     if let Outcome::Applied { results, .. } = &mut outcome {
-        results.pop_if(|last| matches!(last, OperationResult::Put { key, .. } if key.scope() == RECORDS));
+        results
+            .pop_if(|last| matches!(last, OperationResult::Put { key, .. } if key.scope().keyspace == keyspace::AUDIT));
     }
     outcome
 }
@@ -112,10 +137,10 @@ pub fn strip_result(mut outcome: Outcome) -> Outcome {
 /// `number` must be greater than that of every earlier batch from this node. The transaction stores it as the node's
 /// high-water mark, and does nothing if the mark is already at least `number`.
 pub fn record_batch(node: u64, number: u128, entries: &[Entry]) -> Transaction {
-    let key = MARKS.key(&node.to_be_bytes());
+    let key = Chain::Changes.marks().key(&node.to_be_bytes());
     let to = Bytes::copy_from_slice(&number.to_be_bytes());
     let mut operations: Vec<Operation> =
-        entries.chunks(ENTRIES_PER_RECORD).map(|chunk| record(chunk.to_vec())).collect();
+        entries.chunks(ENTRIES_PER_RECORD).map(|chunk| Chain::Reads.record(chunk.to_vec())).collect();
     operations.push(Operation::Put { key: key.clone(), put: Put::value(to.clone()) });
     // A comparison with a missing record is false, so the first batch is written, too.
     let compares = vec![Compare::Value { key, relation: Relation::GreaterOrEqual, to }];

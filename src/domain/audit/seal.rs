@@ -6,7 +6,7 @@
 //! revision, so no record is ever added to a sealed range. Seals are made in the background. If each record continued
 //! the chain itself, all writers would have to wait for each other.
 //!
-//! Once the trail exceeds its age or size limit, the oldest records are deleted, a whole sealed range at a time. The
+//! Once a chain exceeds its age or size limit, the oldest records are deleted, a whole sealed range at a time. The
 //! seals stay, without the checksums, so that the rest can still be verified from the first seal on.
 //!
 //! Two marks point to the latest seal and to the most recently deleted range. Every step is guarded by the mark that it
@@ -29,7 +29,7 @@ use meshstore_store::codec::{self, Kind};
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
-use super::{MARKS, RECORDS, SEALS, decode_position, encode_position, entries};
+use super::{Chain, decode_position, encode_position, entries};
 use crate::{
     ages::{AgeMarks, Ages},
     list::successor,
@@ -47,7 +47,7 @@ const PAUSE_MS: u64 = 1_000;
 const DELETIONS_PER_SEAL: u32 = 100;
 
 /// The marks of the last seal and of the last deleted range. Each contains the key of a seal.
-pub(super) const SEALED: &[u8] = b"sealed";
+const SEALED: &[u8] = b"sealed";
 const DROPPED: &[u8] = b"dropped";
 
 type Hash = [u8; 32];
@@ -124,8 +124,8 @@ impl StoredSeal {
     }
 
     /// The seal at a position; `None` if it is missing or damaged.
-    pub(super) fn read(view: &View, position: &[u8]) -> Result<Option<Self>> {
-        Ok(view.record(&SEALS.key(position))?.as_ref().and_then(Self::decode))
+    pub(super) fn read(view: &View, chain: Chain, position: &[u8]) -> Result<Option<Self>> {
+        Ok(view.record(&chain.seals().key(position))?.as_ref().and_then(Self::decode))
     }
 
     /// The times of the earliest and the latest entry.
@@ -144,39 +144,40 @@ impl StoredSeal {
         &self.hash
     }
 
-    fn put(&self, position: &[u8]) -> Operation {
-        Operation::Put { key: SEALS.key(position), put: Put::value(codec::encode(Kind::AuditSeal, self)) }
+    fn put(&self, chain: Chain, position: &[u8]) -> Operation {
+        Operation::Put { key: chain.seals().key(position), put: Put::value(codec::encode(Kind::AuditSeal, self)) }
     }
 }
 
 /// Reads a mark. Also returns a guard that fails if the mark has changed.
-fn read_mark(view: &View, name: &[u8]) -> Result<(Bytes, Compare)> {
-    let key = MARKS.key(name);
+fn read_mark(view: &View, chain: Chain, name: &[u8]) -> Result<(Bytes, Compare)> {
+    let key = chain.marks().key(name);
     let record = view.record(&key)?;
     let revision = record.as_ref().map_or(0, |record| record.mod_revision);
     Ok((record.map(|record| record.value).unwrap_or_default(), Compare::written_at(key, revision)))
 }
 
 /// The key of the last seal according to the mark; empty if there is none.
-pub(super) fn last(view: &View) -> Result<Bytes> {
-    Ok(read_mark(view, SEALED)?.0)
+pub(super) fn last(view: &View, chain: Chain) -> Result<Bytes> {
+    Ok(read_mark(view, chain, SEALED)?.0)
 }
 
 /// The position before which retention has deleted all records. A forged mark could hide records, so it counts only if
 /// the seal that it names is marked as deleted.
-pub(super) fn first_retained(view: &View) -> Result<Vec<u8>> {
-    let (dropped, _) = read_mark(view, DROPPED)?;
-    let is_confirmed = StoredSeal::read(view, &dropped)?.is_some_and(|seal| seal.dropped);
+pub(super) fn first_retained(view: &View, chain: Chain) -> Result<Vec<u8>> {
+    let (dropped, _) = read_mark(view, chain, DROPPED)?;
+    let is_confirmed = StoredSeal::read(view, chain, &dropped)?.is_some_and(|seal| seal.dropped);
     Ok(if is_confirmed { successor(&dropped) } else { Vec::new() })
 }
 
 /// The operation that moves a mark.
-fn put_mark(name: &[u8], to: &[u8]) -> Operation {
-    Operation::Put { key: MARKS.key(name), put: Put::value(to.to_vec()) }
+fn put_mark(chain: Chain, name: &[u8], to: &[u8]) -> Operation {
+    Operation::Put { key: chain.marks().key(name), put: Put::value(to.to_vec()) }
 }
 
-/// Seals new records and deletes old ones.
+/// Seals the new records of a chain, and deletes its old ones.
 pub struct Seals {
+    chain: Chain,
     rules: Rules,
     /// All records up to this revision are sealed.
     sealed_revision: Option<u64>,
@@ -197,19 +198,19 @@ struct SealWrite {
 
 impl Seals {
     /// Creates the sweep with the configured rules.
-    pub fn new(rules: Rules) -> Self {
-        Self::with_marks(rules, AgeMarks::default())
+    pub fn new(chain: Chain, rules: Rules) -> Self {
+        Self::with_marks(chain, rules, AgeMarks::default())
     }
 
     /// Creates a sweep that uses `age_marks`, so that it also deletes ranges whose timestamps are in the future.
-    pub fn with_marks(rules: Rules, age_marks: AgeMarks) -> Self {
-        Self { rules, sealed_revision: None, pause_next: false, deletions_first: 0, age_marks }
+    pub fn with_marks(chain: Chain, rules: Rules, age_marks: AgeMarks) -> Self {
+        Self { chain, rules, sealed_revision: None, pause_next: false, deletions_first: 0, age_marks }
     }
 
     /// Seals the next records, if there are any.
-    fn seal(view: &View) -> Result<Option<SealWrite>> {
-        let (previous, guard) = read_mark(view, SEALED)?;
-        let previous_seal = StoredSeal::read(view, &previous)?;
+    fn seal(view: &View, chain: Chain) -> Result<Option<SealWrite>> {
+        let (previous, guard) = read_mark(view, chain, SEALED)?;
+        let previous_seal = StoredSeal::read(view, chain, &previous)?;
         // If the previous seal is missing, verification will report that. New records are sealed anyway.
         let previous_hash = previous_seal.map(|seal| seal.hash).unwrap_or_default();
         let mut content = ContentHasher::new();
@@ -220,7 +221,7 @@ impl Seals {
         let mut until_ms = 0;
         let mut ended = false;
         while !ended && content.records.len() < MAX_RECORDS && bytes < MAX_RECORD_BYTES {
-            let records = view.records(RECORDS, &start, None, READ_BATCH)?;
+            let records = view.records(chain.records(), &start, None, READ_BATCH)?;
             ended = records.len() < READ_BATCH;
             for (key, record) in records {
                 content.add(&key, &record);
@@ -248,20 +249,23 @@ impl Seals {
             dropped: false,
         };
         seal.hash = seal.compute_hash(&position);
-        let transaction = Transaction::blind(vec![seal.put(&position), put_mark(SEALED, &position)]);
+        let transaction = Transaction::blind(vec![seal.put(chain, &position), put_mark(chain, SEALED, &position)]);
         Ok(Some(SealWrite { guards: vec![guard], transaction, is_full: !ended }))
     }
 
-    /// Deletes the oldest range if it is too old, or if the trail is too large.
-    pub(super) fn drop_oldest(&self, view: &View, ages: &Ages, trail_bytes: u64) -> Result<Option<Step>> {
-        let (dropped, guard) = read_mark(view, DROPPED)?;
-        let Some((key, record)) = view.records(SEALS, &successor(&dropped), None, 1)?.pop() else { return Ok(None) };
+    /// Deletes the oldest range if it is too old, or if the chain is too large.
+    pub(super) fn drop_oldest(&self, view: &View, ages: &Ages, chain_bytes: u64) -> Result<Option<Step>> {
+        let chain = self.chain;
+        let (dropped, guard) = read_mark(view, chain, DROPPED)?;
+        let Some((key, record)) = view.records(chain.seals(), &successor(&dropped), None, 1)?.pop() else {
+            return Ok(None);
+        };
         let Some(seal) = StoredSeal::decode(&record) else { return Ok(None) };
         // Use the seal's timestamp, which comes from the leader's clock. Entries are stamped by the nodes that recorded
         // them.
         let sealed_at_ms = ages.written_at_ms(record.create_revision, record.created_at_ms);
         let is_expired = sealed_at_ms.saturating_add(self.rules.keep_ms) <= ages.now_ms();
-        if !is_expired && trail_bytes <= self.rules.keep_bytes {
+        if !is_expired && chain_bytes <= self.rules.keep_bytes {
             return Ok(None);
         }
         let position = key.user_bytes();
@@ -270,11 +274,14 @@ impl Seals {
             operations = seal.operations,
             "operations that are no longer kept"
         );
-        let start = RECORDS.key(&successor(&dropped));
-        let end = RECORDS.key(&successor(&position)).as_bytes().clone();
+        let start = chain.records().key(&successor(&dropped));
+        let end = chain.records().key(&successor(&position)).as_bytes().clone();
         let emptied = StoredSeal { records: vec![], dropped: true, ..seal };
-        let operations =
-            vec![Operation::DeleteRange { start, end }, emptied.put(&position), put_mark(DROPPED, &position)];
+        let operations = vec![
+            Operation::DeleteRange { start, end },
+            emptied.put(chain, &position),
+            put_mark(chain, DROPPED, &position),
+        ];
         let guards = vec![guard, Compare::written_at(key, record.mod_revision)];
         Ok(Some(Step::Propose(guards, Transaction::blind(operations))))
     }
@@ -282,7 +289,7 @@ impl Seals {
 
 impl Sweep for Seals {
     fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
-        let account = (context.account)(RECORDS);
+        let account = (context.account)(self.chain.records());
         if account.count == 0 {
             return Ok(Step::Rest(PAUSE_MS));
         }
@@ -299,7 +306,7 @@ impl Sweep for Seals {
             return Ok(Step::Rest(PAUSE_MS));
         }
         if self.sealed_revision.is_none_or(|sealed| account.last_revision > sealed) {
-            if let Some(SealWrite { guards, transaction, is_full }) = Self::seal(&view)? {
+            if let Some(SealWrite { guards, transaction, is_full }) = Self::seal(&view, self.chain)? {
                 self.pause_next = !is_full;
                 self.deletions_first = DELETIONS_PER_SEAL;
                 return Ok(Step::Propose(guards, transaction));
@@ -311,6 +318,6 @@ impl Sweep for Seals {
     }
 
     fn begin_anew(&mut self) {
-        *self = Self::with_marks(self.rules, self.age_marks.clone());
+        *self = Self::with_marks(self.chain, self.rules, self.age_marks.clone());
     }
 }

@@ -14,16 +14,28 @@ use meshstore_core::{
 };
 
 use super::{list::request, seal::Seals, *};
-use crate::{Write, testing::Pairs};
+use crate::{
+    Write,
+    erasure::{self, Order},
+    testing::Pairs,
+};
 
 const DAY_MS: u64 = 86_400_000;
 const RULES: Rules = Rules { on: true, reads: Reads::Batched, keep_ms: DAY_MS, keep_bytes: 1_000 };
+
+const RECORDS: ScopeId = ScopeId::new(keyspace::AUDIT, 0);
+const SEALS: ScopeId = ScopeId::new(keyspace::AUDIT_SEALS, 0);
+
+fn record(entries: Vec<Entry>) -> Operation {
+    Chain::Changes.record(entries)
+}
 
 #[derive(Default)]
 struct Store {
     pairs: Pairs,
     revision: u64,
-    bytes: u64,
+    /// The size that the sweep sees for each chain.
+    bytes: [u64; 2],
 }
 
 impl Store {
@@ -48,7 +60,10 @@ impl Store {
     /// Takes one step of the sweep. Returns whether it has proposed something.
     fn step(&mut self, seals: &mut Seals, wall_ms: u64) -> bool {
         let view = || Ok(self.view());
-        let account = |_| Account { count: 1, last_revision: self.revision, bytes: self.bytes, ..Account::default() };
+        let account = |records: ScopeId| {
+            let bytes = self.bytes[records.scope as usize];
+            Account { count: 1, last_revision: self.revision, bytes, ..Account::default() }
+        };
         let step = seals.step(&SweepContext { view: &view, wall_ms, account: &account }).unwrap();
         let Step::Propose(guards, transaction) = step else { return false };
         assert!(!guards.is_empty());
@@ -56,14 +71,26 @@ impl Store {
         true
     }
 
-    /// Runs the sweep until it has nothing left to do.
+    /// Runs the sweeps until they have nothing left to do.
     fn run_sweep(&mut self, wall_ms: u64) {
-        let mut seals = Seals::new(RULES);
-        while (0..3).any(|_| self.step(&mut seals, wall_ms)) {}
+        for chain in Chain::ALL {
+            let mut seals = Seals::new(chain, RULES);
+            while (0..3).any(|_| self.step(&mut seals, wall_ms)) {}
+        }
     }
 
     fn verify(&self) -> AuditVerification {
-        verify::part("", "").unwrap().verify(&self.view()).unwrap()
+        self.verify_with("")
+    }
+
+    fn verify_with(&self, known_seal: &str) -> AuditVerification {
+        let mut all = AuditVerification::default();
+        loop {
+            all.join(verify::part(&all.next_cursor, known_seal).unwrap().verify(&self.view()).unwrap());
+            if all.next_cursor.is_empty() {
+                return all;
+            }
+        }
     }
 
     /// The flaws that verification finds, as text.
@@ -106,7 +133,7 @@ fn entry(n: u64) -> Entry {
     }
 }
 
-/// Revisions 1 to 3 hold one entry each, and revision 4 holds 150 in two records. These are sealed; another entry is not.
+/// Revisions 1 to 3 hold one change each, and revision 4 holds 150 reads in two records. These are sealed; another change is not.
 fn trail() -> Store {
     let mut store = Store::default();
     for n in 1..4 {
@@ -206,8 +233,8 @@ fn entries_are_filtered() {
 fn an_untouched_trail_passes_verification() {
     let store = trail();
     let found = store.verify();
-    assert_eq!((found.seals, found.operations, found.unsealed, found.flaws.len()), (1, 153, 1, 0), "{found:?}");
-    let known = |seal: &str| verify::part("", seal).unwrap().verify(&store.view()).unwrap().known;
+    assert_eq!((found.seals, found.operations, found.unsealed, found.flaws.len()), (2, 153, 1, 0), "{found:?}");
+    let known = |seal: &str| store.verify_with(seal).known;
     assert!(known(&found.last_seal) && !known(&"0".repeat(64)));
     assert!(verify::part("", "abc").is_err());
     assert!(Store::default().flaws().is_empty());
@@ -244,7 +271,7 @@ fn a_removed_or_recomputed_seal_is_detected() {
     store.run_sweep(0);
     store.apply(vec![record(vec![entry(201)])]);
     store.run_sweep(0);
-    assert_eq!(store.verify().seals, 3);
+    assert_eq!(store.verify().seals, 4);
     let seals = store.view().records(SEALS, b"", None, 9).unwrap();
     for (at, (key, _)) in seals.iter().enumerate() {
         let mut store = Store { pairs: store.pairs.clone(), ..store };
@@ -264,14 +291,14 @@ fn retention_by_age_or_size_leaves_a_verifiable_trail() {
     let mut store = trail();
     store.run_sweep(DAY_MS + 9);
     let found = store.verify();
-    assert_eq!((found.seals, found.operations, found.dropped, found.flaws.len()), (2, 154, 0, 0), "{found:?}");
+    assert_eq!((found.seals, found.operations, found.dropped, found.flaws.len()), (3, 154, 0, 0), "{found:?}");
     store.run_sweep(DAY_MS + 10);
     store.apply(vec![record(vec![entry(201)])]);
     store.run_sweep(0);
     let found = store.verify();
-    assert_eq!((found.seals, found.operations, found.dropped, found.flaws.len()), (3, 1, 154, 0), "{found:?}");
+    assert_eq!((found.seals, found.operations, found.dropped, found.flaws.len()), (4, 1, 154, 0), "{found:?}");
     assert_eq!(store.list(AuditFilter::default()).len(), 1);
-    store.bytes = 1_001;
+    store.bytes = [1_001, 0];
     store.run_sweep(0);
     let found = store.verify();
     assert_eq!((found.operations, found.dropped, found.flaws.len()), (0, 155, 0), "{found:?}");
@@ -279,14 +306,14 @@ fn retention_by_age_or_size_leaves_a_verifiable_trail() {
 
 #[test]
 fn old_records_are_deleted_under_continuous_writes() {
-    let mut store = Store { bytes: 1_001, ..trail() };
-    let mut seals = Seals::new(RULES);
+    let mut store = Store { bytes: [1_001, 0], ..trail() };
+    let mut seals = Seals::new(Chain::Changes, RULES);
     for n in 201..221 {
         store.apply(vec![record(vec![entry(n)])]);
         store.step(&mut seals, 0);
     }
     let found = store.verify();
-    assert!(found.dropped > 160 && found.flaws.is_empty(), "{found:?}");
+    assert!(found.dropped > 10 && found.flaws.is_empty(), "{found:?}");
 }
 
 #[test]
@@ -310,7 +337,71 @@ fn one_page_reaches_any_time_from_either_end() {
 #[test]
 fn a_forged_retention_mark_hides_no_records() {
     let mut store = trail();
-    let put = Put::value(seal::last(&store.view()).unwrap());
-    store.apply(vec![Operation::Put { key: MARKS.key(b"dropped"), put }]);
+    let put = Put::value(seal::last(&store.view(), Chain::Changes).unwrap());
+    store.apply(vec![Operation::Put { key: Chain::Changes.marks().key(b"dropped"), put }]);
     assert_eq!(store.list(AuditFilter::default()).len(), 154);
+}
+
+#[test]
+fn reads_do_not_push_out_changes() {
+    let mut store = Store { bytes: [0, 1_001], ..trail() };
+    store.run_sweep(0);
+    let kept: Vec<u64> = store.list(AuditFilter::default()).iter().map(|one| one.entry.count).collect();
+    assert_eq!(kept, [1, 2, 3, 200]);
+    let found = store.verify();
+    assert_eq!((found.dropped, found.flaws.len()), (150, 0), "{found:?}");
+}
+
+#[test]
+fn changes_and_reads_are_listed_in_the_order_in_which_they_were_recorded() {
+    let mut store = Store::default();
+    for n in 1..=500_u64 {
+        let chain = if n.is_multiple_of(3) || n > 450 { Chain::Changes } else { Chain::Reads };
+        store.apply(vec![chain.record(vec![entry(n)])]);
+        if n.is_multiple_of(70) {
+            store.run_sweep(0);
+        }
+    }
+    let counts = |filter| store.list(filter).iter().map(|one| one.entry.count).collect::<Vec<_>>();
+    assert_eq!(counts(AuditFilter::default()), Vec::from_iter(1..=500));
+    let period = AuditFilter { since_ms: Some(150_000), until_ms: Some(220_000), ..AuditFilter::default() };
+    assert_eq!(counts(period), Vec::from_iter(150..220));
+}
+
+#[test]
+fn a_saved_seal_vouches_for_both_chains_across_parts() {
+    let write = |altered: Option<Chain>| {
+        let mut store = Store::default();
+        for chain in Chain::ALL {
+            for _ in 0..12 {
+                store.apply(vec![chain.record(vec![entry(1 + u64::from(altered == Some(chain))); 2_500])]);
+                store.run_sweep(0);
+            }
+        }
+        store
+    };
+    let mut store = write(None);
+    let saved = store.verify().last_seal;
+    store.apply(Chain::ALL.map(|chain| chain.record(vec![entry(3)])).into());
+    store.run_sweep(0);
+    let found = store.verify_with(&saved);
+    assert_eq!((found.known, found.operations), (true, 60_002));
+    for chain in Chain::ALL {
+        let forged = write(Some(chain)).verify_with(&saved);
+        assert!(forged.flaws.is_empty() && !forged.known, "{chain:?}");
+    }
+}
+
+#[test]
+fn an_entry_that_missed_the_erasure_of_the_trail_loses_its_filter() {
+    let filters_after = |keep: Vec<String>| {
+        let mut store = Store::default();
+        let order = Order { by: "admin".into(), audit: keep.is_empty(), keep };
+        store.pairs.put(erasure::begin(&store.view(), order).unwrap());
+        let mut entries = [0, 60].map(|n| Entry { filter: "ada".into(), ..entry(n) });
+        erase::redact_late(&store.view(), &mut entries).unwrap();
+        entries.map(|entry| entry.filter)
+    };
+    assert_eq!(filters_after(vec![]), ["", "ada"]);
+    assert_eq!(filters_after(vec!["audit".into()]), ["ada", "ada"]);
 }

@@ -1,4 +1,7 @@
 //! Verifies the audit trail against its seals (a hash chain), one part at a time.
+//!
+//! One saved seal vouches for both chains: its first half is that of the last seal of the changes, and its second half that of the
+//! last seal of the reads. A chain without seals leaves its half to the other.
 
 use std::{cmp::Ordering, collections::BTreeMap, fmt};
 
@@ -13,7 +16,7 @@ use meshstore_api::{
 use meshstore_core::View;
 
 use super::{
-    RECORDS, SEALS, decode_position, entries,
+    Chain, decode_position, entries,
     seal::{
         Checksum, ContentHasher, StoredSeal, {self},
     },
@@ -29,6 +32,8 @@ const MAX_EXAMINED: u64 = 20_000;
 const MAX_UNEXPECTED: usize = 1_000;
 /// How many unsealed records are read at once.
 const UNSEALED_BATCH: usize = 100;
+/// The hex digits that each chain contributes to the seal that callers save.
+const HALF_SEAL: usize = 32;
 
 /// A request to verify a part of the trail.
 #[derive(Debug)]
@@ -50,7 +55,7 @@ pub fn part(cursor: &str, known_seal: &str) -> Result<Part> {
 }
 
 fn cursor_fingerprint() -> u64 {
-    fingerprint(keyspace::AUDIT_SEALS, &())
+    fingerprint(keyspace::AUDIT_SEALS, &Chain::ALL.len())
 }
 
 /// Identifies a record of the trail. Displayed as `revision.ordinal`.
@@ -88,46 +93,105 @@ impl Part {
 
     /// Verifies the part. Errors: `InvalidArgument` for a cursor that this store did not issue.
     pub fn verify(&self, view: &View) -> Result<AuditVerification> {
-        let mut previous = PreviousSeal::default();
+        let mut progress = Progress::default();
         if let Some(cursor) = &self.after {
             cursor.check_revision(view)?;
-            previous.position = cursor.position.to_vec();
-            previous.seal = StoredSeal::read(view, &previous.position)?;
+            progress = Progress::decode(&cursor.position);
         }
-        let mut report = Report(AuditVerification { revision: view.revision(), ..AuditVerification::default() });
+        let Progress { is_in_reads, mut known_halves, position } = progress;
+        let chain = if is_in_reads { Chain::Reads } else { Chain::Changes };
+        let mut previous = PreviousSeal { seal: StoredSeal::read(view, chain, &position)?, position };
+        let revision = view.revision();
+        let mut report = Report { found: AuditVerification { revision, ..AuditVerification::default() }, chain };
         loop {
-            let seals = view.records(SEALS, &successor(&previous.position), None, READ_BATCH)?;
+            let seals = view.records(report.chain.seals(), &successor(&previous.position), None, READ_BATCH)?;
             let ended = seals.len() < READ_BATCH;
             for (key, record) in seals {
                 previous = report.check_seal(view, previous, &key, &record)?;
-                report.0.known |= !self.known_seal.is_empty() && report.0.last_seal == self.known_seal;
+                self.note_known_halves(&previous, &mut known_halves);
             }
+            report.found.known = known_halves == [true, true];
             if ended {
                 report.check_tail(view, &previous)?;
-                return Ok(report.0);
+                if report.chain == Chain::Reads {
+                    return Ok(AuditVerification { last_seal: last_seal(view)?, ..report.found });
+                }
+                report.chain = Chain::Reads;
+                previous = PreviousSeal::default();
             }
-            if report.0.seals >= SEALS_PER_PART || report.0.operations >= MAX_EXAMINED {
-                let revision = view.revision();
-                let fingerprint = cursor_fingerprint();
-                let position = previous.position.into();
-                report.0.next_cursor = Cursor { revision, fingerprint, position }.encode();
-                return Ok(report.0);
+            if report.found.seals >= SEALS_PER_PART || report.found.operations >= MAX_EXAMINED {
+                let is_in_reads = report.chain == Chain::Reads;
+                let position = Progress { is_in_reads, known_halves, position: previous.position }.encode().into();
+                let next_cursor = Cursor { revision, fingerprint: cursor_fingerprint(), position }.encode();
+                return Ok(AuditVerification { next_cursor, ..report.found });
             }
+        }
+    }
+
+    fn note_known_halves(&self, checked: &PreviousSeal, [has_first, has_second]: &mut [bool; 2]) {
+        if let Some(seal) = &checked.seal
+            && let Some((first, second)) = self.known_seal.split_at_checked(HALF_SEAL)
+        {
+            let digits = hex(seal);
+            *has_first |= digits.starts_with(first);
+            *has_second |= digits.ends_with(second);
         }
     }
 }
 
+/// Where a part begins: the content of its cursor.
+#[derive(Default)]
+struct Progress {
+    /// Whether the chain of changes is done.
+    is_in_reads: bool,
+    /// Which halves of the known seal earlier parts have found.
+    known_halves: [bool; 2],
+    /// The key of the seal that was checked last.
+    position: Vec<u8>,
+}
+
+impl Progress {
+    fn encode(&self) -> Vec<u8> {
+        let [has_first, has_second] = self.known_halves;
+        [&[self.is_in_reads, has_first, has_second].map(u8::from), self.position.as_slice()].concat()
+    }
+
+    fn decode(bytes: &[u8]) -> Self {
+        let Some((flags, position)) = bytes.split_first_chunk() else { return Self::default() };
+        let [is_in_reads, has_first, has_second] = flags.map(|flag| flag != 0);
+        Self { is_in_reads, known_halves: [has_first, has_second], position: position.to_vec() }
+    }
+}
+
+fn hex(seal: &StoredSeal) -> String {
+    seal.hash().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The seal for callers to save; empty if nothing is sealed.
+fn last_seal(view: &View) -> Result<String> {
+    let mut seals = Vec::new();
+    for chain in Chain::ALL {
+        seals.extend(StoredSeal::read(view, chain, &seal::last(view, chain)?)?.as_ref().map(hex));
+    }
+    let (Some(changes), Some(reads)) = (seals.first(), seals.last()) else { return Ok(String::new()) };
+    Ok(changes.chars().take(HALF_SEAL).chain(reads.chars().skip(HALF_SEAL)).collect())
+}
+
 /// What the verification of a part has found so far.
-struct Report(AuditVerification);
+struct Report {
+    found: AuditVerification,
+    /// The chain that is being checked.
+    chain: Chain,
+}
 
 impl Report {
     fn add_flaw(&mut self, id: RecordId, description: impl Into<String>) {
-        self.0.flaws.push(Flaw { record: id.to_string(), what: description.into() });
+        self.found.flaws.push(Flaw { record: id.to_string(), what: description.into() });
     }
 
     /// Checks a seal and the records that it covers.
     fn check_seal(&mut self, view: &View, previous: PreviousSeal, key: &Key, record: &Record) -> Result<PreviousSeal> {
-        self.0.seals += 1;
+        self.found.seals += 1;
         let position = key.user_bytes().to_vec();
         let id = RecordId::decode(&position);
         let Some(seal) = StoredSeal::decode(record) else {
@@ -153,7 +217,6 @@ impl Report {
             self.add_flaw(id, "the operations that it seals were removed, although older ones are kept");
         }
         self.check_records(view, &position, &seal)?;
-        self.0.last_seal = seal.hash().iter().map(|byte| format!("{byte:02x}")).collect();
         Ok(PreviousSeal { position, seal: Some(seal) })
     }
 
@@ -161,7 +224,7 @@ impl Report {
     fn check_records(&mut self, view: &View, position: &[u8], seal: &StoredSeal) -> Result<()> {
         let start = successor(&seal.previous);
         let end = successor(position);
-        let records = view.records(RECORDS, &start, Some(&end), seal.records.len() + MAX_UNEXPECTED)?;
+        let records = view.records(self.chain.records(), &start, Some(&end), seal.records.len() + MAX_UNEXPECTED)?;
         let mut content = ContentHasher::new();
         let mut summaries = BTreeMap::new();
         let mut operations = 0;
@@ -172,11 +235,11 @@ impl Report {
             let first = entries.first().map(|entry| format!(" ({} {})", entry.operation, entry.collection));
             summaries.insert(RecordId::decode(&key.user_bytes()), first.unwrap_or_default());
         }
-        self.0.operations += operations;
+        self.found.operations += operations;
         if seal.dropped {
-            self.0.dropped += seal.operations;
+            self.found.dropped += seal.operations;
         }
-        let flaws_before = self.0.flaws.len();
+        let flaws_before = self.found.flaws.len();
         let mut stored = content.records.iter().peekable();
         let mut sealed = seal.records.iter().peekable();
         let id = |sum: &Checksum| RecordId { revision: sum.revision, ordinal: sum.ordinal };
@@ -199,24 +262,24 @@ impl Report {
                 _ => {}
             }
         }
-        if !seal.dropped && self.0.flaws.len() == flaws_before && content.hash() != seal.content {
+        if !seal.dropped && self.found.flaws.len() == flaws_before && content.hash() != seal.content {
             self.add_flaw(RecordId::decode(position), "its seal does not match the operations that it covers");
         }
         Ok(())
     }
 
-    /// At the end of the trail, checks that the last seal exists, and counts the entries that are not sealed yet.
+    /// At the end of a chain, checks that the last seal exists, and counts the entries that are not sealed yet.
     fn check_tail(&mut self, view: &View, previous: &PreviousSeal) -> Result<()> {
-        let last = seal::last(view)?;
+        let last = seal::last(view, self.chain)?;
         if *last != *previous.position {
             self.add_flaw(RecordId::decode(&last), "its seal, the last one, was removed");
         }
         let mut start = successor(&previous.position);
         loop {
-            let records = view.records(RECORDS, &start, None, UNSEALED_BATCH)?;
+            let records = view.records(self.chain.records(), &start, None, UNSEALED_BATCH)?;
             let ended = records.len() < UNSEALED_BATCH;
             for (key, record) in records {
-                self.0.unsealed += entries(&key, &record).len() as u64;
+                self.found.unsealed += entries(&key, &record).len() as u64;
                 start = successor(&key.user_bytes());
             }
             if ended {

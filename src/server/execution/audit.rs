@@ -42,6 +42,8 @@ use tokio::{
 /// How long entries are collected for a batch, and how many entries cause a batch to be proposed immediately.
 const BATCH_DELAY: Duration = Duration::from_secs(1);
 const BATCH_ENTRIES: usize = 1_000;
+/// An entry that has waited longer than this many milliseconds may have missed an erasure of the trail.
+const LATE_MS: u64 = 2_000;
 /// Length of the queue.
 const MAX_QUEUED: usize = 50_000;
 /// How many refusals per caller are recorded individually in each time window.
@@ -63,6 +65,7 @@ pub struct PendingEntry(Arc<EntryState>);
 
 struct EntryState {
     entry: Entry,
+    begun_ms: u64,
     written: AtomicBool,
     /// The trail on which the entry is queued if no change writes it.
     trail: Trail,
@@ -87,8 +90,8 @@ impl PendingEntry {
 
     /// Queues the entry as failed, because the transaction that was to write it was abandoned.
     pub(crate) fn audit_as_failed(&self) {
-        let EntryState { entry, trail, .. } = self.0.as_ref();
-        trail.enqueue(Entry { outcome: Outcome::Failed, allowed_by: String::new(), ..entry.clone() });
+        let EntryState { entry, begun_ms, trail, .. } = self.0.as_ref();
+        trail.enqueue(Entry { at_ms: *begun_ms, outcome: Outcome::Failed, allowed_by: String::new(), ..entry.clone() });
     }
 }
 
@@ -211,10 +214,15 @@ impl Trail {
     }
 
     /// Begins the audit entry of a call; `None` if the call is not audited. `changes`: whether the call may change something.
-    pub fn begin_entry(&self, changes: bool, entry: impl FnOnce() -> Entry) -> Option<PendingEntry> {
+    pub fn begin_entry(&self, node: &Node, changes: bool, entry: impl FnOnce() -> Entry) -> Option<PendingEntry> {
         let Rules { on, reads, .. } = self.0.rules;
         let is_audited = on && (changes || reads != Reads::Off);
-        let state = || EntryState { entry: entry(), written: AtomicBool::new(false), trail: self.clone() };
+        let state = || EntryState {
+            entry: entry(),
+            begun_ms: node.wall_ms(),
+            written: AtomicBool::new(false),
+            trail: self.clone(),
+        };
         is_audited.then(|| PendingEntry(Arc::new(state())))
     }
 
@@ -332,9 +340,9 @@ impl Trail {
 
     /// Writes the oldest entries, if there are any.
     async fn write_batch(&self, node: &Node, numbering: &mut Option<BatchNumber>) {
-        let batch = self.next_batch();
+        let mut batch = self.next_batch();
         if !batch.is_empty() {
-            self.propose(node, numbering, &batch).await;
+            self.propose(node, numbering, &mut batch).await;
             self.remove_written(batch.len());
         }
     }
@@ -350,7 +358,7 @@ impl Trail {
     }
 
     /// Proposes a batch until it is in the trail.
-    async fn propose(&self, node: &Node, numbering: &mut Option<BatchNumber>, batch: &[Entry]) {
+    async fn propose(&self, node: &Node, numbering: &mut Option<BatchNumber>, batch: &mut [Entry]) {
         loop {
             let deadline = Instant::now() + PROPOSAL_TIMEOUT;
             let attempt = async {
@@ -359,6 +367,10 @@ impl Trail {
                     None => *numbering
                         .insert(BatchNumber { epoch: Self::numbering_epoch(node, deadline).await?, number: 1 }),
                 };
+                if batch.iter().any(|entry| node.wall_ms().saturating_sub(entry.at_ms) > LATE_MS) {
+                    let (view, _) = node.read(ReadMode::Linearizable, None, deadline).await?;
+                    audit::erase::redact_late(&view, batch)?;
+                }
                 let number = u128::from(epoch) << 64 | u128::from(number);
                 node.propose_at_leader(audit::record_batch(node.id(), number, batch), deadline).await
             };

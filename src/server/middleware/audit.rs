@@ -81,7 +81,7 @@ impl Auditor {
         // The handler will refuse a malformed deadline.
         let deadline = request.head.deadline().unwrap_or_else(|_| Instant::now());
         let new_entry = || entry(&request.head, operation, subject(&request.message));
-        let entry = self.trail.begin_entry(may_write, new_entry);
+        let entry = self.trail.begin_entry(&self.node, may_write, new_entry);
         if entry.is_some() {
             request.head.audit_entry.clone_from(&entry);
         }

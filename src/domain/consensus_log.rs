@@ -7,12 +7,13 @@
 //! entry with the highest term, which is the one that Raft would keep.
 //!
 //! An application's entry in the Raft log is an ordinary transaction, since the state machine has no separate entry
-//! type for it. It writes the record of the group with the empty name, which no real group can have. Every such entry
-//! stays in the Raft log until the log is purged; the record holds only the last one. One Raft entry may carry several
-//! transactions, so the position of such an entry also has an ordinal. Callers cannot choose term and index, since
-//! these are known only when Raft appends the entry; the response names them.
+//! type for it. One Raft entry may carry several transactions, so the position of such an entry also has an ordinal. Callers
+//! cannot choose term and index, since these are known only when Raft appends the entry; the response names them.
+//!
+//! The Raft log is purged, and is not part of a backup. So the transaction also adds the entry to [`Log::Appended`], the group with
+//! the empty name, which no real group can have. Apply does not know the Raft position, so there its index is its revision.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use meshstore_api::{
     Error, Result,
     error::Fault,
@@ -39,6 +40,47 @@ use super::{
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::CONSENSUS_LOG, keyspace::NO_SCOPE);
 
+/// A log that is kept in the state.
+#[derive(Clone, Copy, Debug)]
+pub enum Log<'a> {
+    /// The log of a consensus group.
+    Group(&'a str),
+    /// The entries that applications have appended to the Raft log. The index of each is its revision, and its term is 0.
+    Appended,
+}
+
+impl<'a, T: AsRef<str> + ?Sized> From<&'a T> for Log<'a> {
+    fn from(group: &'a T) -> Self {
+        Self::Group(group.as_ref())
+    }
+}
+
+impl<'a> Log<'a> {
+    /// The log that the fields of a request name. Errors: `InvalidArgument`.
+    pub fn named(group: &'a str, appended: bool) -> Result<Self> {
+        match appended {
+            false => Ok(Self::Group(group)),
+            true if group.is_empty() => Ok(Self::Appended),
+            true => Err(Error::invalid("group", group, "must be empty if `appended` is set")),
+        }
+    }
+
+    fn group(self) -> &'a str {
+        match self {
+            Self::Group(group) => group,
+            Self::Appended => "",
+        }
+    }
+
+    /// The key prefix of the entries. Errors: `InvalidArgument`.
+    fn prefix(self) -> Result<Vec<u8>> {
+        if let Self::Group(group) = self {
+            check_name("group", group, limits::ID_BYTES)?;
+        }
+        Ok(escaped(self.group()))
+    }
+}
+
 /// Appends an entry to a group's log; refused if the log already has an entry with this term and index. Errors:
 /// `InvalidArgument`.
 pub fn append(group: &str, entry: LogEntry) -> Result<Write> {
@@ -52,23 +94,24 @@ pub fn append(group: &str, entry: LogEntry) -> Result<Write> {
 }
 
 /// Reads the entry at an index: the one of `term`, or of the highest term if `None`. Errors: `InvalidArgument`, `NotFound`.
-pub fn get(view: &View, group: &str, index: u64, term: Option<u64>) -> Result<StoredEntry> {
-    let prefix = group_prefix(group)?;
-    let found = match term {
-        Some(_) => {
+pub fn get<'a>(view: &View, log: impl Into<Log<'a>>, index: u64, term: Option<u64>) -> Result<StoredEntry> {
+    let log = log.into();
+    let prefix = log.prefix()?;
+    let found = match (log, term) {
+        (_, None) | (Log::Appended, Some(0)) => {
+            let (start, end) = bounds(&prefix, (index..=index).into());
+            last_record(view, start, end.as_deref())?
+        }
+        (_, Some(term)) => {
             let key = key(&prefix, index, term);
             view.record(&key)?.map(|record| (key, record))
         }
-        None => {
-            let start = [prefix.as_slice(), &index.to_be_bytes()].concat();
-            let end = prefix_end(&start);
-            last_record(view, start, end.as_deref())?
-        }
     };
     let Some((key, record)) = found else {
-        let name = match term {
-            Some(term) => format!("index {index} of term {term} in group {group}"),
-            None => format!("index {index} in group {group}"),
+        let name = match (log, term) {
+            (Log::Group(group), Some(term)) => format!("index {index} of term {term} in group {group}"),
+            (Log::Group(group), None) => format!("index {index} in group {group}"),
+            (Log::Appended, _) => format!("index {index} among the appended entries"),
         };
         return Err(Error::NotFound { kind: kind::LOG_ENTRY, name });
     };
@@ -99,12 +142,13 @@ pub struct List {
 }
 
 /// Requests a page of the entries in a range of indexes. Errors: `InvalidArgument`.
-pub fn list(group: &str, indexes: impl Into<IndexRange>, page: &PageRequest) -> Result<List> {
+pub fn list<'a>(log: impl Into<Log<'a>>, indexes: impl Into<IndexRange>, page: &PageRequest) -> Result<List> {
+    let log = log.into();
     let indexes = indexes.into();
-    let prefix = group_prefix(group)?;
+    let prefix = log.prefix()?;
     let (start, end) = bounds(&prefix, indexes);
     let range = Range { start, end: end.map(Into::into) };
-    let selection = (group, indexes.first(), indexes.last().unwrap_or(0));
+    let selection = (log.group(), indexes.first(), indexes.last().unwrap_or(0));
     let pager = Pager::open(keyspace::CONSENSUS_LOG, &selection, range, page)?;
     Ok(List { prefix, pager })
 }
@@ -125,51 +169,51 @@ impl List {
 }
 
 /// Deletes the entries of a range of indexes. Errors: `InvalidArgument`.
-pub fn delete(group: &str, indexes: impl Into<IndexRange>) -> Result<Write> {
+pub fn delete<'a>(log: impl Into<Log<'a>>, indexes: impl Into<IndexRange>) -> Result<Write> {
     let indexes = indexes.into();
-    let (start, end) = extent(group, indexes)?;
+    let (start, end) = extent(log, indexes)?;
     Ok(Write::always(if indexes.is_empty() { vec![] } else { vec![Operation::DeleteRange { start, end }] }))
 }
 
 /// Builds an application's entry for the Raft log. Errors: `InvalidArgument`.
 pub fn application(entry_json: String) -> Result<Write> {
     json::check("entry_json", &entry_json)?;
-    Ok(Write::always(vec![Operation::Put { key: application_key(), put: Put::value(entry_json) }]))
+    Ok(Write::always(vec![Operation::PutStamped { prefix: application_key(), put: Put::value(entry_json) }]))
 }
 
 /// The JSON of an application's entry, if this proposal is one.
 pub fn application_entry(proposal: &Proposal) -> Option<&str> {
     let Action::Transact(transaction) = &proposal.action else { return None };
     match transaction.then.as_slice() {
-        [Operation::Put { key, put }] if *key == application_key() => str::from_utf8(&put.value).ok(),
+        [Operation::PutStamped { prefix: key, put } | Operation::Put { key, put }] if *key == application_key() => {
+            str::from_utf8(&put.value).ok()
+        }
         _ => None,
     }
 }
 
 fn application_key() -> Key {
-    let mut empty = Vec::new();
-    escape(&mut empty, b"");
-    SCOPE.key(&empty)
+    SCOPE.key(&escaped(""))
 }
 
 /// The key of an entry. Errors: `InvalidArgument`.
 pub(super) fn entry_key(group: &str, index: u64, term: u64) -> Result<Key> {
-    Ok(key(&group_prefix(group)?, index, Some(term)))
+    Ok(key(&Log::Group(group).prefix()?, index, term))
 }
 
 /// The name of an entry for error messages.
 pub(super) fn name_of(key: &Key) -> String {
     let bytes = key.user_bytes();
-    let name = unescape(&bytes).and_then(|(group, numbers)| {
+    let name = unescape(&bytes).filter(|(group, _)| !group.is_empty()).and_then(|(group, numbers)| {
         let (index, _) = numbers.split_first_chunk::<8>()?;
         Some(format!("entry {} of log {}", u64::from_be_bytes(*index), String::from_utf8_lossy(&group)))
     });
-    name.unwrap_or_else(|| "the last entry of the application".into())
+    name.unwrap_or_else(|| "an entry of the application".into())
 }
 
 /// The range of keys that holds these entries. Errors: `InvalidArgument`.
-pub(super) fn extent(group: &str, indexes: IndexRange) -> Result<(Key, Bytes)> {
-    let (start, end) = bounds(&group_prefix(group)?, indexes);
+pub(super) fn extent<'a>(log: impl Into<Log<'a>>, indexes: IndexRange) -> Result<(Key, Bytes)> {
+    let (start, end) = bounds(&log.into().prefix()?, indexes);
     let end = match end {
         Some(end) => SCOPE.key(&end).as_bytes().clone(),
         None => prefix_end(&SCOPE.prefix()).unwrap_or_default(),
@@ -177,16 +221,14 @@ pub(super) fn extent(group: &str, indexes: IndexRange) -> Result<(Key, Bytes)> {
     Ok((SCOPE.key(&start), end))
 }
 
-/// The key prefix of a group's entries. Errors: `InvalidArgument`.
-fn group_prefix(group: &str) -> Result<Vec<u8>> {
-    check_name("group", group, limits::ID_BYTES)?;
+fn escaped(group: &str) -> Vec<u8> {
     let mut prefix = Vec::with_capacity(group.len() + 2);
     escape(&mut prefix, group.as_bytes());
-    Ok(prefix)
+    prefix
 }
 
-fn key(prefix: &[u8], index: u64, term: Option<u64>) -> Key {
-    SCOPE.key(&[prefix, &index.to_be_bytes(), &term.unwrap_or_default().to_be_bytes()].concat())
+fn key(prefix: &[u8], index: u64, term: u64) -> Key {
+    SCOPE.key(&[prefix, &index.to_be_bytes(), &term.to_be_bytes()].concat())
 }
 
 /// The start and end of the key range for these indexes, without the scope prefix. An end of `None` means the end of
@@ -197,7 +239,7 @@ fn bounds(prefix: &[u8], indexes: IndexRange) -> (Vec<u8>, Option<Vec<u8>>) {
         Some(next) => Some(at(next)),
         None => prefix_end(prefix).map(|end| end.to_vec()),
     };
-    (at(indexes.first()), end)
+    (if indexes.first() == 0 { prefix.to_vec() } else { at(indexes.first()) }, end)
 }
 
 fn decode(view: &View, prefix: &[u8], key: &Key, record: &Record) -> Result<StoredEntry> {
@@ -208,11 +250,17 @@ fn decode(view: &View, prefix: &[u8], key: &Key, record: &Record) -> Result<Stor
         )))
     };
     let bytes = key.user_bytes();
-    let numbers = bytes.strip_prefix(prefix).and_then(|rest| rest.split_first_chunk::<8>());
-    let (index, term) = numbers.ok_or_else(corrupt)?;
-    let term: [u8; 8] = term.try_into().map_err(|_| corrupt())?;
+    let mut numbers = bytes.strip_prefix(prefix).ok_or_else(corrupt)?;
+    let (index, term) = match numbers.len() {
+        16 => (numbers.get_u64(), numbers.get_u64()),
+        // An appended entry: its revision and an ordinal.
+        12 => (numbers.get_u64(), 0),
+        // The last appended entry of a release that kept only that one.
+        0 => (0, 0),
+        _ => return Err(corrupt()),
+    };
     let entry_json = String::from_utf8(record.value.to_vec()).map_err(|_| corrupt())?;
-    let entry = LogEntry { term: u64::from_be_bytes(term), index: u64::from_be_bytes(*index), entry_json };
+    let entry = LogEntry { term, index, entry_json };
     Ok(stored(record, entry))
 }
 
@@ -248,7 +296,9 @@ mod tests {
         for (group, term, index) in [("a", 1, 1), ("a", 1, 2), ("a", 3, 2), ("a", 2, 300), ("ab", 1, 1), ("b", 1, 2)] {
             pairs.put(append(group, entry(term, index)).unwrap());
         }
-        pairs.put(application("1".into()).unwrap());
+        pairs.apply(vec![Operation::Put { key: application_key(), put: Put::value("1") }]);
+        let last_appended = get(&pairs.view(7), Log::Appended, 0, None).unwrap().value;
+        assert_eq!(last_appended, LogEntry { term: 0, index: 0, entry_json: "1".into() });
         assert_eq!(positions(&pairs, "a", 1, 2), [(1, 1), (2, 1), (2, 3)]);
         assert_eq!(positions(&pairs, "a", 2, 300), [(2, 1), (2, 3), (300, 2)]);
         assert_eq!(positions(&pairs, "a", 0, 0), [(1, 1), (2, 1), (2, 3), (300, 2)]);
@@ -285,6 +335,7 @@ mod tests {
         assert_eq!(field(append(&"g".repeat(256), entry(1, 1))), "group");
         assert_eq!(field(append("g", LogEntry { entry_json: "{".into(), ..entry(1, 1) })), "entry_json");
         assert_eq!(field(application("nonsense".into())), "entry_json");
+        assert!(Log::named("g", true).is_err());
         assert_eq!(field(delete("", Indexes { first: 1, last: 1 })), "group");
     }
 

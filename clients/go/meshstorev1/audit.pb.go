@@ -572,9 +572,9 @@ type VerifyAuditResponse struct {
 	Flaws   []*AuditFlaw `protobuf:"bytes,5,rep,name=flaws,proto3" json:"flaws,omitempty"`
 	// In the last part: how many operations are not sealed yet.
 	Unsealed uint64 `protobuf:"varint,6,opt,name=unsealed,proto3" json:"unsealed,omitempty"`
-	// The last seal that was checked, 64 hex digits. Empty: there is none.
+	// In the last part: the seal to store outside the cluster, 64 hex digits. Empty: there is none.
 	LastSeal string `protobuf:"bytes,7,opt,name=last_seal,json=lastSeal,proto3" json:"last_seal,omitempty"`
-	// This part contains the known seal.
+	// The known seal was found, in this part or an earlier one.
 	Known bool `protobuf:"varint,8,opt,name=known,proto3" json:"known,omitempty"`
 	// Pass it as `cursor` to get the next part. Empty: this was the last one.
 	NextCursor string `protobuf:"bytes,9,opt,name=next_cursor,json=nextCursor,proto3" json:"next_cursor,omitempty"`

@@ -18,7 +18,8 @@ const _ = grpc.SupportPackageIsVersion7
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type ConsensusLogClient interface {
 	// Appends an application entry to the cluster's Raft log. Raft assigns the term and index, and the response returns them. The
-	// entry can be read until the log is purged. NOT_FOUND if an earlier attempt appended the entry, and it has since been purged.
+	// Raft log is purged, so the entry is also kept, until you delete it, in a log that requests name with `appended`. There its index
+	// is its revision, and its term 0. NOT_FOUND if an earlier attempt appended the entry, and the Raft log has since been purged.
 	AppendToRaft(ctx context.Context, in *AppendToRaftRequest, opts ...grpc.CallOption) (*AppendToRaftResponse, error)
 	// Reads committed entries from the responding node's Raft log. NOT_FOUND if you request a single entry that was purged or is not
 	// committed yet.
@@ -101,7 +102,8 @@ func (c *consensusLogClient) DeleteEntries(ctx context.Context, in *DeleteEntrie
 // for forward compatibility
 type ConsensusLogServer interface {
 	// Appends an application entry to the cluster's Raft log. Raft assigns the term and index, and the response returns them. The
-	// entry can be read until the log is purged. NOT_FOUND if an earlier attempt appended the entry, and it has since been purged.
+	// Raft log is purged, so the entry is also kept, until you delete it, in a log that requests name with `appended`. There its index
+	// is its revision, and its term 0. NOT_FOUND if an earlier attempt appended the entry, and the Raft log has since been purged.
 	AppendToRaft(context.Context, *AppendToRaftRequest) (*AppendToRaftResponse, error)
 	// Reads committed entries from the responding node's Raft log. NOT_FOUND if you request a single entry that was purged or is not
 	// committed yet.

@@ -28,9 +28,9 @@ type EraseRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// Up to 100 targets that keep their history, including the data deleted from them: as in `KeepHistoryRequest`, or `topology`.
+	// Up to 100 targets that keep their history, including the data deleted from them: as in `KeepHistoryRequest`, `topology` or `audit`.
 	Keep []string `protobuf:"bytes,2,rep,name=keep,proto3" json:"keep,omitempty"`
-	// Also deletes the audit trail up to now, which contains the ids and filters of requests.
+	// Deletes the audit trail up to now, which contains the ids and filters of requests. Either set this, or name `audit` in `keep`.
 	Audit bool `protobuf:"varint,3,opt,name=audit,proto3" json:"audit,omitempty"`
 }
 

@@ -1,7 +1,10 @@
 //! `meshstore log`: reads and appends to the Raft log and the logs of consensus groups.
 
 use clap::{Args, Subcommand};
-use meshstore_client::consensus_log::{Entry, Indexes, RaftEntry, RaftOperation, RaftPart, RaftPayload, RaftProposal};
+use meshstore_client::{
+    Client, ReadMode,
+    consensus_log::{Entry, GroupLog, Indexes, RaftEntry, RaftOperation, RaftPart, RaftPayload, RaftProposal},
+};
 use serde_json::{Map, Value, json};
 
 use crate::{
@@ -15,6 +18,7 @@ use crate::{
 };
 
 const JSON: &str = "JSON can also be read from a file with @FILE, or from standard input with -.";
+const ENTRY_COLUMNS: [&str; 4] = ["index", "term", "entry", "appended"];
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -23,8 +27,9 @@ pub(crate) enum Command {
         after_help = format!("{JSON}\n\nExamples:\n  meshstore log append '{{\"note\":\"before the migration\"}}'\n  meshstore log append --group shard-7 --term 3 --index 42 @entry.json")
     )]
     Append {
-        #[command(flatten)]
-        group: Group,
+        /// Use the log of this consensus group instead of the Raft log
+        #[arg(long)]
+        group: Option<String>,
         /// Term of the entry; required with --group
         #[arg(long, requires = "group")]
         term: Option<u64>,
@@ -39,7 +44,7 @@ pub(crate) enum Command {
     #[command(after_help = "Examples:\n  meshstore log get 17\n  meshstore log get --group shard-7 42 --json")]
     Get {
         #[command(flatten)]
-        group: Group,
+        log: StoredLog,
         /// Index of the entry
         index: u64,
         /// Term of the entry; only with --group [default: the highest]
@@ -48,11 +53,11 @@ pub(crate) enum Command {
     },
     /// List committed entries of the leader's Raft log, or entries of a group's log
     #[command(
-        after_help = "Examples:\n  meshstore log list\n  meshstore log list 100 120 --json\n  meshstore log list --group shard-7 --all"
+        after_help = "Examples:\n  meshstore log list\n  meshstore log list 100 120 --json\n  meshstore log list --group shard-7 --all\n  meshstore log list --appended"
     )]
     List {
         #[command(flatten)]
-        group: Group,
+        log: StoredLog,
         /// First index [default: the first in the log]
         first: Option<u64>,
         /// Last index, inclusive [default: the last in the log]
@@ -60,12 +65,11 @@ pub(crate) enum Command {
         #[command(flatten)]
         paging: Paging,
     },
-    /// Delete a range of entries from a group's log (the Raft log does not allow that)
+    /// Delete a range of entries from a group's log, or from the appended entries (the Raft log does not allow that)
     #[command(after_help = "Example:\n  meshstore log delete --group shard-7 1 41")]
     Delete {
-        /// Name of the consensus group
-        #[arg(long)]
-        group: String,
+        #[command(flatten)]
+        log: StoredLog,
         /// First index to delete
         first: u64,
         /// Last index to delete, inclusive; at most 4,096 entries at once
@@ -73,22 +77,36 @@ pub(crate) enum Command {
     },
 }
 
+// No doc comment: clap would make it the description of each command.
 #[derive(Args, Debug)]
-pub(crate) struct Group {
+pub(crate) struct StoredLog {
     /// Use the log of this consensus group instead of the Raft log
-    #[arg(long, value_name = "GROUP")]
+    #[arg(long)]
     group: Option<String>,
+    /// Use the entries that were appended without --group, which outlive the Raft log; their indexes are revisions
+    #[arg(long, conflicts_with = "group")]
+    appended: bool,
+}
+
+impl StoredLog {
+    /// `None` if the options choose the Raft log.
+    fn open(&self, client: &Client) -> Option<GroupLog> {
+        match &self.group {
+            Some(group) => Some(client.group_log(group)),
+            None => self.appended.then(|| client.raft_log().appended()),
+        }
+    }
 }
 
 impl Command {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         match self {
             Self::Append { group, term, index, entry } => {
-                append(session, group.group, term, index, &input::or_stdin(entry)?).await
+                append(session, group, term, index, &input::or_stdin(entry)?).await
             }
-            Self::Get { group, index, term } => match group.group {
-                Some(group) => {
-                    let entry = session.reader()?.group_log(&group).get(index, term).await?;
+            Self::Get { log, index, term } => match log.open(&session.reader()?) {
+                Some(log) => {
+                    let entry = log.get(index, term).await?;
                     session.out.print(&entry_json(&entry), || entry_text(&entry))
                 }
                 None => {
@@ -99,16 +117,16 @@ impl Command {
                     session.out.print(&raft_json(entry), || raft_text(entry))
                 }
             },
-            Self::List { group, first, last, paging } => match group.group {
-                Some(group) => list_group(session, &group, first.unwrap_or(0), last.unwrap_or(0), paging).await,
+            Self::List { log, first, last, paging } => match log.open(&session.reader()?) {
+                Some(log) => list_group(session, &log, first.unwrap_or(0), last.unwrap_or(0), paging).await,
                 None => list_raft(session, first, last.unwrap_or(0), paging).await,
             },
-            Self::Delete { group, first, last } => {
-                if last == 0 || last < first {
+            Self::Delete { log, first, last } => {
+                if last < first || (last == 0 && !log.appended) {
                     return Err(Failure::usage("the last index must be at least 1, and not before the first"));
                 }
-                let written = session.writer()?.group_log(&group).delete(Indexes { first, last }).await?;
-                session.out.written(written)
+                let log = log.open(&session.writer()?).ok_or_else(|| Failure::usage("give --group or --appended"))?;
+                session.out.written(log.delete(first..=last).await?)
             }
         }
     }
@@ -166,11 +184,23 @@ async fn list_raft(session: &Session, first: Option<u64>, last: u64, paging: Pag
         }
         part.entries.extend(next.entries);
     }
-    let json = json!({
+    // The whole log includes what the application appended to its purged part. Like the rest, it is read without a quorum.
+    let appended = match paging.all && first.is_none() && part.first_index > 0 {
+        true => log.appended().with_read(ReadMode::AtLeast(0)).list_all(0..).await?,
+        false => Vec::new(),
+    };
+    let mut json = json!({
         "node_id": part.node_id, "first_index": part.first_index, "committed_index": part.committed_index,
         "items": part.entries.iter().map(raft_json).collect::<Vec<_>>(),
     });
-    session.out.print(&json, || raft_list_text(&part))
+    if appended.is_empty() {
+        return session.out.print(&json, || raft_list_text(&part));
+    }
+    json["appended"] = appended.iter().map(entry_json).collect();
+    session.out.print(&json, || {
+        let appended = table(&ENTRY_COLUMNS, appended.iter().map(entry_row));
+        format!("{}\n\nthe application's entries, by revision (--appended):\n{appended}", raft_list_text(&part))
+    })
 }
 
 fn raft_list_text(part: &RaftPart) -> String {
@@ -294,17 +324,18 @@ fn proposal_json(proposal: &RaftProposal) -> Value {
     })
 }
 
-async fn list_group(session: &Session, group: &str, first: u64, last: u64, paging: Paging) -> Result<(), Failure> {
-    let log = session.reader()?.group_log(group);
+async fn list_group(session: &Session, log: &GroupLog, first: u64, last: u64, paging: Paging) -> Result<(), Failure> {
     let indexes = Indexes { first, last };
     let Listing { items: entries, next_cursor, revision } =
         paging.fetch(log.list_all(indexes), log.list(indexes, paging.request())).await?;
-    let rows = entries.iter().map(|entry| {
-        let value = output::cell(&output::visible(entry.stored.value.raw()));
-        vec![entry.index.to_string(), entry.term.to_string(), value, output::time(entry.stored.created_at_ms)]
-    });
-    let list = List { rows: rows.collect(), items: entries.iter().map(entry_json).collect(), next_cursor, revision };
-    session.out.list(&["index", "term", "entry", "appended"], list)
+    let rows = entries.iter().map(entry_row).collect();
+    let list = List { rows, items: entries.iter().map(entry_json).collect(), next_cursor, revision };
+    session.out.list(&ENTRY_COLUMNS, list)
+}
+
+fn entry_row(entry: &Entry) -> Vec<String> {
+    let value = output::cell(&output::visible(entry.stored.value.raw()));
+    vec![entry.index.to_string(), entry.term.to_string(), value, output::time(entry.stored.created_at_ms)]
 }
 
 fn entry_json(entry: &Entry) -> Value {

@@ -28,11 +28,18 @@ impl RaftLog {
     }
 
     /// Appends an entry of the application: JSON text, which is stored byte for byte. Returns its position in the log.
+    /// After the log is purged, or restored from a backup, the entry is still in [`appended`](Self::appended).
     ///
     /// Errors: `InvalidArgument` if it is not JSON, or larger than 1 MiB.
     pub async fn append(&self, entry_json: &str) -> Result<ProposalPosition> {
         let request = v1::AppendToRaftRequest { attempt: None, entry_json: entry_json.into() };
         self.client.execute(request).await.map(|response| ProposalPosition::from(&response))
+    }
+
+    /// All entries of [`append`](Self::append), to read and delete like those of a group. The index of each is the revision
+    /// that it wrote, and its term is 0.
+    pub fn appended(&self) -> GroupLog {
+        GroupLog { client: self.client.clone(), group: String::new(), appended: true }
     }
 
     /// Reads committed entries: at most `limit` (100 if it is 0), or fewer if they are large. They come from the log of the
@@ -50,11 +57,13 @@ impl RaftLog {
 pub struct GroupLog {
     client: Client,
     group: String,
+    /// Whether this is [`RaftLog::appended`], which has no group.
+    appended: bool,
 }
 
 impl GroupLog {
     pub(crate) fn new(client: Client, group: String) -> Self {
-        Self { client, group }
+        Self { client, group, appended: false }
     }
 
     /// Returns this handle with another read mode.
@@ -78,7 +87,8 @@ impl GroupLog {
     ///
     /// Errors: `NotFound` if there is none.
     pub async fn get(&self, index: u64, term: Option<u64>) -> Result<Entry> {
-        let request = v1::GetEntryRequest { read: None, group: self.group.clone(), index, term };
+        let request =
+            v1::GetEntryRequest { read: None, group: self.group.clone(), index, term, appended: self.appended };
         StoredEntry::try_from(self.client.read(request).await?).map(Into::into)
     }
 
@@ -91,7 +101,7 @@ impl GroupLog {
         let request = |page: PageRequest| {
             let group = self.group.clone();
             let page = Some(page.into());
-            v1::ListEntriesRequest { read: None, group, first_index, last_index, page }
+            v1::ListEntriesRequest { read: None, group, first_index, last_index, page, appended: self.appended }
         };
         let read = async |page| Page::<StoredEntry>::try_from(self.client.read(request(page)).await?);
         let Page { items, next_cursor, revision } = pages::fill(page, read).await?;
@@ -118,6 +128,7 @@ impl GroupLog {
             group: self.group.clone(),
             first_index: indexes.first(),
             last_index: Some(indexes.end()).filter(|end| *end != u64::MAX),
+            appended: self.appended,
         };
         self.client.write(request).await
     }

@@ -439,7 +439,7 @@ impl OpenTransaction {
         let request = |page: PageRequest| {
             let group = group.into();
             let page = Some(page.into());
-            v1::ListEntriesRequest { read: None, group, first_index, last_index, page }
+            v1::ListEntriesRequest { read: None, group, first_index, last_index, page, appended: false }
         };
         let extent = Extent::LogEntries(group.into(), indexes.covering());
         let stored = self.fetch_all(extent, request, Page::<StoredEntry>::try_from).await?;
@@ -480,7 +480,7 @@ impl OpenTransaction {
             Some(Change::AppendEntry { entry, .. }) => Ok(Some(entry)),
             Some(_) => Ok(None),
             None => {
-                let request = v1::GetEntryRequest { read: None, group, index, term: Some(term) };
+                let request = v1::GetEntryRequest { read: None, group, index, term: Some(term), appended: false };
                 self.fetch(record, request, StoredEntry::try_from).await
             }
         }

@@ -68,7 +68,7 @@ impl Client {
                 self.read_version(revision, v1::GetConfigRequest { read, key }, without_key::<_, String>).await
             }
             RecordId::LogEntry(EntryId { group, index, term }) => {
-                let request = v1::GetEntryRequest { read, group, index, term: Some(term) };
+                let request = v1::GetEntryRequest { read, group, index, term: Some(term), appended: false };
                 self.read_version(revision, request, Stored::<LogEntry>::try_from).await
             }
         }

@@ -390,6 +390,30 @@ async fn files_restored_by_root_belong_to_the_owner_of_the_directory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn appended_entries_survive_a_purge_and_a_restore() {
+    let mut cluster = Cluster::start(1, EAGER).await;
+    let home = tempfile::tempdir().unwrap();
+    let backup = home.path().join("monday.backup");
+    let toml = cluster.nodes[0].toml.clone();
+    let endpoint = cluster.endpoints()[0].clone();
+    let command = |arguments: &[&str]| json(&[&["--endpoints", &endpoint], arguments].concat());
+    let appended = || {
+        let listed = command(&["log", "list", "--all"]);
+        listed["appended"].as_array().unwrap().iter().map(|item| item["entry"].to_string()).collect::<Vec<_>>()
+    };
+    command(&["log", "append", "1"]);
+    command(&["log", "append", "2"]);
+    command(&["erase", "--confirm", "--keep", "audit"]);
+    assert_eq!(appended(), ["1", "2"]);
+    command(&["backup", "create", text(&backup)]);
+    cluster.kill_all();
+    let data = home.path().join("restored");
+    json(&restore(&backup, &toml, "1", &data));
+    serve(&mut cluster, 1, data).await;
+    assert_eq!(appended(), ["1", "2"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_second_restore_continues_above_the_first_and_refuses_its_revisions() {
     let mut cluster = Cluster::start(1, EAGER).await;
     let home = tempfile::tempdir().unwrap();

@@ -78,6 +78,7 @@ const SURFACES: &[Surface] = &[
         write: r#"m log append --group MARK --term 1 --index 1 '"MARK"'"#,
         delete: "m log delete --group MARK 1 1",
     },
+    Surface { name: "appended", write: r#"m log append '"MARK"'"#, delete: "m log delete --appended 0 1000000000" },
     Surface {
         name: "value",
         write: r#"m kv namespace create v --history 5; m kv index create by-name name -n v

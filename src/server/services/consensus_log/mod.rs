@@ -16,7 +16,7 @@ use meshstore_api::{
     proto::{consensus_log::raft_part, v1},
 };
 use meshstore_domain::{
-    consensus_log::{append, application, application_entry, delete, get, list},
+    consensus_log::{Log, append, application, application_entry, delete, get, list},
     large_deletion, page_limit,
 };
 use meshstore_node::Node;
@@ -75,8 +75,9 @@ impl handlers::ConsensusLog for ConsensusLog {
     }
 
     async fn get_entry(self: Arc<Self>, request: Request<v1::GetEntryRequest>) -> RpcResult<v1::GetEntryResponse> {
-        let (call, v1::GetEntryRequest { read, group, index, term }) = Call::open(request).await?;
-        call.read(&self.node, read, None, |view| get(view, &group, index, term)).await
+        let (call, v1::GetEntryRequest { read, group, index, term, appended }) = Call::open(request).await?;
+        let log = Log::named(&group, appended)?;
+        call.read(&self.node, read, None, |view| get(view, log, index, term)).await
     }
 
     async fn list_entries(
@@ -84,9 +85,9 @@ impl handlers::ConsensusLog for ConsensusLog {
         request: Request<v1::ListEntriesRequest>,
     ) -> RpcResult<v1::ListEntriesResponse> {
         let (call, request) = Call::open(request).await?;
-        let v1::ListEntriesRequest { read, group, first_index: first, last_index: last, page } = request;
+        let v1::ListEntriesRequest { read, group, first_index: first, last_index: last, page, appended } = request;
         let page = PageRequest::from(page);
-        let list = list(&group, Indexes { first, last }, &page)?;
+        let list = list(Log::named(&group, appended)?, Indexes { first, last }, &page)?;
         call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
@@ -95,8 +96,8 @@ impl handlers::ConsensusLog for ConsensusLog {
         request: Request<v1::DeleteEntriesRequest>,
     ) -> RpcResult<v1::WriteResponse> {
         let (call, request) = Call::open(request).await?;
-        let v1::DeleteEntriesRequest { attempt, group, first_index: first, last_index: last } = request;
-        let mut write = delete(&group, first..=last.unwrap_or(u64::MAX))?;
+        let v1::DeleteEntriesRequest { attempt, group, first_index: first, last_index: last, appended } = request;
+        let mut write = delete(Log::named(&group, appended)?, first..=last.unwrap_or(u64::MAX))?;
         if !call.is_in_transaction() && blocking(|| large_deletion::is_needed(&self.node.local_view()?, &write))? {
             write.transaction.then.insert(0, large_deletion::RAISE_LIMITS);
         }

@@ -121,6 +121,26 @@ async fn entries_appended_together_get_distinct_positions(client: &Client) {
     }
 }
 
+/// Appended entries are also a log in the state, in the order of their revisions, until they are deleted.
+async fn appended_entries_can_be_listed_and_deleted(client: &Client) {
+    let texts = ["first", "second"].map(|name| format!("\"{}\"", unique(name)));
+    for text in &texts {
+        client.raft_log().append(text).await.unwrap();
+    }
+    let appended = client.raft_log().appended();
+    let ours = async || {
+        let mut entries = appended.list_all(ALL).await.unwrap();
+        entries.retain(|entry| texts.iter().any(|text| text == entry.stored.value.raw()));
+        entries
+    };
+    let [first, second] = ours().await.try_into().unwrap();
+    assert_eq!((first.stored.value.raw(), first.index, first.term), (&*texts[0], first.stored.mod_revision, 0));
+    assert_eq!(appended.get(second.index, Some(0)).await.unwrap(), second);
+    appended.delete(first.index..=first.index).await.unwrap();
+    assert_eq!(ours().await, [second]);
+    assert_eq!(invalid_field(client.group_log("").delete(0..).await), "group");
+}
+
 /// The Raft log shows each write with its caller, operation and key.
 async fn the_raft_log_shows_what_was_written(client: &Client) {
     let key = unique("logged");
@@ -164,6 +184,7 @@ cases! {
     a_range_that_ends_at_zero_is_not_unbounded,
     an_application_entry_appears_in_the_raft_log,
     entries_appended_together_get_distinct_positions,
+    appended_entries_can_be_listed_and_deleted,
     the_raft_log_shows_what_was_written,
     bad_log_entries_are_refused,
 }

@@ -106,6 +106,7 @@ where
     let changes = settle::changes(content.transaction)?;
     wait_for_queues(node, caller.deadline).await?;
     let permit = caller.permit.clone();
+    let is_retry = caller.is_retry();
     let decide = |view: &View| {
         let now_ms = node.log_time_ms();
         let outbox = outbox.with_receivers(|lookup| meshes.resolve(node, view, lookup))?;
@@ -123,8 +124,10 @@ where
             }
             decided => decided?,
         };
-        // Conditions must be checked, and in an open transaction so must the absence of subscribers.
-        let is_needed = !write.transaction.compares.is_empty() || (outbox.publishes() && view.is_uncommitted());
+        // Conditions must be checked. So must the absence of subscribers if the call gets a later revision than this view's: at the
+        // commit of its open transaction, or when the session records a retry.
+        let ends_later = view.is_uncommitted() || is_retry;
+        let is_needed = !write.transaction.compares.is_empty() || (outbox.publishes() && ends_later);
         let found = receipts.into_iter().map(R::from).collect();
         Ok(if is_needed { Decision { write: Some(write), found } } else { unless_empty(write, found) })
     };
@@ -218,4 +221,38 @@ pub(super) async fn configure(
     // backfill is done.
     wait_for_queues(node, caller.deadline).await?;
     Ok(change_guarded(node, caller, |view| Ok((settings::edit(view, mailbox, settings, mask)?, ()))).await?.revision)
+}
+
+#[cfg(test)]
+mod tests {
+    use meshstore_api::model::{mail::Mail, session::Attempt};
+
+    use super::*;
+    use crate::services::testing::SingleNode;
+
+    #[tokio::test]
+    async fn a_retried_publication_reaches_whoever_is_subscribed_at_its_revision() {
+        let single = SingleNode::start().await;
+        let node = &single.running.node;
+        let deadline = Instant::now() + Duration::from_secs(120);
+        let caller =
+            Caller { principal: "ada".into(), attempt: None, deadline, fence: None, audit_entry: None, permit: None };
+        let session = node.open_session("ada".into(), 60_000, deadline).await.unwrap();
+        let meshes = MeshCache::default();
+        for sequence in 1..=20 {
+            let subject = format!("news.{sequence}");
+            let attempt = Some(Attempt { session, sequence, answered_below: 0, attempt: 2, request: None });
+            let content = MailTransaction::from(vec![Mail::publication("ada", subject.clone(), "hello")]);
+            let request = MailRequest { field: "mail", mailbox: None, mesh: String::new(), trace: None, content };
+            let subscription = Subscription::new("reader", &subject);
+            let target = Target::Store(node);
+            let (subscribed, published) = tokio::join!(
+                subscribe(node, caller.clone(), &subscription),
+                commit::<MailReceipt>(node, &meshes, &target, Caller { attempt, ..caller.clone() }, request),
+            );
+            let (published, receipts) = published.unwrap();
+            assert_eq!(receipts[0].subscribers == 1, subscribed.unwrap() <= published.revision);
+        }
+        single.running.stop().await.unwrap();
+    }
 }

@@ -295,7 +295,7 @@ async fn nothing_outlives_the_grant_that_allowed_it() {
     admin.state().delete("others/1").await.unwrap();
     denied(waiting.await.unwrap());
     denied(counting.await.unwrap());
-    denied(open.commit().await);
+    denied(open.commit_despite_failures().await);
     denied(billing.state().put("jobs/3", "c").await);
     assert_eq!(admin.state().list_all("").await.unwrap().len(), 1);
     cluster.nodes.stop().await;

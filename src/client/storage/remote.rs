@@ -57,8 +57,8 @@ impl Transport for Remote {
 
     async fn commit_transaction(&self, id: &str, despite_failures: bool) -> Result<u64> {
         let written = match despite_failures {
-            true => self.client.commit_interactive(id).await?,
-            false => self.client.commit_unless_failed(id).await?,
+            true => self.client.commit_interactive_despite_failures(id).await?,
+            false => self.client.commit_interactive(id).await?,
         };
         Ok(written.revision)
     }

@@ -122,19 +122,8 @@ impl Client {
         Self { transaction: None, ..self.clone() }
     }
 
-    /// Commits the transaction with this id; see [`InteractiveTransaction::commit`].
+    /// Commits the transaction with this id, unless one of its writes has failed; see [`InteractiveTransaction::commit`].
     pub async fn commit_interactive(&self, transaction: &str) -> Result<Written> {
-        self.send_commit(transaction, true).await
-    }
-
-    /// Commits the transaction with this id, unless one of its calls was refused; see [`InteractiveTransaction::commit_strict`].
-    pub async fn commit_interactive_strict(&self, transaction: &str) -> Result<Written> {
-        self.shared.failed_writes.check(transaction)?;
-        self.send_commit(transaction, false).await
-    }
-
-    /// Commits a transaction, or rolls it back if one of its writes has failed. An unmet condition is not a failure.
-    pub(crate) async fn commit_unless_failed(&self, transaction: &str) -> Result<Written> {
         let failed_writes = &self.shared.failed_writes;
         if let Err(refusal) = failed_writes.check(transaction) {
             self.rollback_interactive(transaction).await?;
@@ -143,6 +132,17 @@ impl Client {
         // The leader also tracks refused calls of other clients in the transaction, but counts unmet conditions as refusals.
         let despite_refusals = failed_writes.has_unmet_condition(transaction);
         self.send_commit(transaction, despite_refusals).await
+    }
+
+    /// Commits the transaction with this id, unless one of its calls was refused; see [`InteractiveTransaction::commit_strict`].
+    pub async fn commit_interactive_strict(&self, transaction: &str) -> Result<Written> {
+        self.shared.failed_writes.check(transaction)?;
+        self.send_commit(transaction, false).await
+    }
+
+    /// Commits the successful writes of the transaction with this id; see [`InteractiveTransaction::commit_despite_failures`].
+    pub async fn commit_interactive_despite_failures(&self, transaction: &str) -> Result<Written> {
+        self.send_commit(transaction, true).await
     }
 
     async fn send_commit(&self, transaction: &str, despite_refusals: bool) -> Result<Written> {
@@ -190,7 +190,7 @@ impl Client {
         loop {
             let transaction = self.begin_interactive(isolation).await?;
             let result = match body(transaction.clone()).await {
-                Ok(value) => transaction.commit_unless_failed().await.map(|_| value),
+                Ok(value) => transaction.commit().await.map(|_| value),
                 Err(error) => Err(error),
             };
             attempts += 1;
@@ -291,34 +291,34 @@ impl InteractiveTransaction {
         self.client().group_log(group)
     }
 
-    /// Commits all writes at one revision. If the transaction wrote nothing, the result has the revision that it read. Calls
-    /// that were refused are not included: their callers got an error and decided to continue.
+    /// Commits all writes at one revision. If the transaction wrote nothing, the result has the revision that it read.
     ///
-    /// Errors: `TransactionAborted` if nothing was written because another client changed what the transaction relies on (which
-    /// the error names), because of its timeout, or because its leader was lost. `Refused` if the state forbids the changes,
-    /// and `ResourceExhausted` if a namespace is full; nothing was written in these cases, either. `InvalidArgument` if the
-    /// transaction has already ended.
+    /// Errors: `Refused` if a write has failed, unless its error was `AlreadyExists`, `ConditionFailed` or `NotFound`, or if the
+    /// state forbids the changes. `TransactionAborted` if another client changed what the transaction relies on (which the error
+    /// names), because of its timeout, or because its leader was lost. `ResourceExhausted` if a namespace is full. Nothing was
+    /// written in these cases. `InvalidArgument` if the transaction has already ended.
     pub async fn commit(self) -> Result<Written> {
-        // Set before the call: once a commit was sent, there is nothing to roll back, whatever its outcome.
-        self.inner.ended.store(true, Ordering::Relaxed);
-        self.client().commit_interactive(self.id()).await
+        self.try_commit(self.client().commit_interactive(self.id())).await
     }
 
-    /// Like [`commit`](Self::commit), but refused if any write was refused, even from another client in the
-    /// transaction, or if a write of this client failed in another way. After a refusal the transaction stays open until the last
-    /// handle is dropped.
+    /// Like [`commit`](Self::commit), but also refused after `AlreadyExists`, `ConditionFailed` and `NotFound`. After a refusal the
+    /// transaction stays open until the last handle is dropped.
     ///
-    /// Errors: as for [`commit`](Self::commit); `Refused`, which names the call.
+    /// Errors: as for [`commit`](Self::commit).
     pub async fn commit_strict(self) -> Result<Written> {
         self.try_commit(self.client().commit_interactive_strict(self.id())).await
     }
 
-    async fn commit_unless_failed(self) -> Result<Written> {
-        self.try_commit(self.client().commit_unless_failed(self.id())).await
+    /// Like [`commit`](Self::commit), but commits the writes that succeeded even if others have failed.
+    ///
+    /// Errors: as for [`commit`](Self::commit), except for failed writes.
+    pub async fn commit_despite_failures(self) -> Result<Written> {
+        self.try_commit(self.client().commit_interactive_despite_failures(self.id())).await
     }
 
     /// Sends a commit that may be refused and leave the transaction open. Then dropping the last handle rolls it back.
     async fn try_commit(&self, commit: impl Future<Output = Result<Written>>) -> Result<Written> {
+        // Set before the call: once a commit was sent, there is nothing to roll back, whatever its outcome.
         self.inner.ended.store(true, Ordering::Relaxed);
         let result = commit.await;
         let is_still_open = matches!(result, Err(Error::Refused(_)));

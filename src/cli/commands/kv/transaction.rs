@@ -65,7 +65,7 @@ pub(super) async fn commit(session: &Session, id: Option<String>, despite_refusa
     let id = session.transaction(id)?;
     let client = session.plain_client()?;
     let committed = match despite_refusals {
-        true => client.commit_interactive(&id).await,
+        true => client.commit_interactive_despite_failures(&id).await,
         false => client.commit_interactive_strict(&id).await,
     };
     let revision = committed?.revision;

@@ -74,6 +74,23 @@ async fn the_leader_prevents_the_commit_after_a_capacity_error(client: &Client) 
     .await;
 }
 
+async fn commit_writes_the_rest_only_on_request(client: &Client) {
+    let key = &unique("first");
+    let half_failed = async || {
+        let open = client.begin_interactive(Isolation::Serializable).await.unwrap();
+        open.state().put(key, "half").await.unwrap();
+        open.state().put("", "no key").await.unwrap_err();
+        open
+    };
+    assert_refused(half_failed().await.commit().await, "Mesh/PutState");
+    let open = half_failed().await;
+    assert_refused(client.commit_interactive(open.id()).await, "Mesh/PutState");
+    assert_missing(client.state().get(key).await, "state", key);
+
+    half_failed().await.commit_despite_failures().await.unwrap();
+    assert_eq!(client.state().get(key).await.unwrap().value, "half");
+}
+
 async fn a_transaction_in_the_client_is_not_committed_after_a_failure(client: &Client) {
     let key = unique("first");
     let open = client.begin();
@@ -87,5 +104,6 @@ cases! {
     real_time:
     an_interactive_transaction_is_not_committed_after_a_failure,
     the_leader_prevents_the_commit_after_a_capacity_error,
+    commit_writes_the_rest_only_on_request,
     a_transaction_in_the_client_is_not_committed_after_a_failure,
 }

@@ -190,7 +190,7 @@ async fn namespaces_are_created_in_a_transaction(client: &Client) {
     let other = unique("held");
     open.kv(&other).set(set("x", 1)).await.unwrap();
     assert_missing(client.namespaces().show(&name).await, "namespace", &name);
-    open.commit().await.unwrap();
+    open.commit_despite_failures().await.unwrap();
     let shown = client.namespaces().show(&name).await.unwrap();
     assert_eq!((shown.entries, shown.settings.history, shown.settings.max_entries), (2, 3, 2));
     assert_eq!(number(&client.kv(&other), "x").await, 1);
@@ -410,7 +410,7 @@ async fn a_rollback_leaves_nothing(client: &Client) {
     client.rollback_interactive(&id).await.expect("asked twice it is as rolled back");
     assert!(no_transaction(kv.set(set("x", 1)).await).contains("it has been rolled back"));
     assert!(no_transaction(kv.get("x").await).contains("it has been rolled back"));
-    assert!(no_transaction(client.commit_interactive(&id).await).contains("it has been rolled back"));
+    assert!(no_transaction(client.commit_interactive_despite_failures(&id).await).contains("it has been rolled back"));
     let open = begin(client).await;
     open.state().put(&name, "x").await.unwrap();
     drop(open);
@@ -476,7 +476,7 @@ async fn non_transactional_calls_are_refused_with_a_specific_error(client: &Clie
     assert_eq!(invalid_field(stale.kv(&name).get("x").await), "read.mode");
     let later = inside.clone().with_read(ReadMode::AtLeast(u64::MAX));
     assert_eq!(invalid_field(later.state().get("x").await), "read.mode");
-    open.commit().await.unwrap();
+    open.commit_despite_failures().await.unwrap();
     assert_eq!(number(&client.kv(&name), "x").await, 1);
 }
 
@@ -532,7 +532,7 @@ async fn the_size_of_a_transaction_is_bounded(client: &Client) {
     assert_eq!(invalid_field(kv.set(Set::new("5", large())).await), "transaction");
     let by_accident = open.clone().commit_strict().await;
     assert!(matches!(&by_accident, Err(Error::Refused(reason)) if reason.contains("Storage/Set")), "{by_accident:?}");
-    open.commit().await.unwrap();
+    open.commit_despite_failures().await.unwrap();
     assert_eq!(client.kv(&name).count().await.unwrap(), 4);
     let open = begin(client).await;
     let sets = |part: usize| (0..1_024).map(|n| set(&format!("{part}-{n}"), 1)).collect::<Vec<_>>();
@@ -541,7 +541,7 @@ async fn the_size_of_a_transaction_is_bounded(client: &Client) {
     }
     assert_eq!(invalid_field(open.kv(&name).set(set("one more", 1)).await), "transaction");
     assert_eq!(open.kv(&name).count().await.unwrap(), 4_100);
-    open.commit().await.unwrap();
+    open.commit_despite_failures().await.unwrap();
     assert_eq!(client.kv(&name).count().await.unwrap(), 4_100);
     let open = begin(client).await;
     let mut refused = None;
@@ -625,7 +625,7 @@ async fn a_repeated_call_in_a_transaction_is_executed_once(client: &Client) {
     assert_eq!(create(1, 2).await, Ok(first));
     assert!(matches!(create(2, 1).await, Err(Error::AlreadyExists { .. })));
     assert!(matches!(create(2, 2).await, Err(Error::AlreadyExists { .. })));
-    open.commit().await.unwrap();
+    open.commit_despite_failures().await.unwrap();
     assert_eq!(client.kv(&name).get("x").await.unwrap().metadata.version, 1);
 }
 

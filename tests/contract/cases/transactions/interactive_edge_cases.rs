@@ -226,7 +226,7 @@ async fn fences_are_checked_when_the_call_is_made(client: &Client) {
         lost(fenced.state().put(&key, "y").await.map(drop));
         lost(fenced.kv(&key).set(set("x", 2)).await.map(drop));
         second.state().put(&unique("hazard"), "without").await.expect("it is still open");
-        match second.commit().await {
+        match second.commit_despite_failures().await {
             Err(Error::Fenced { .. } | Error::TransactionAborted(_)) => {}
             other => panic!("{other:?}"),
         }
@@ -274,7 +274,7 @@ async fn a_call_that_would_exceed_a_commit_limit_is_refused_early(client: &Clien
     let reason = refused(open.kv(&name).delete_many(keys(3).collect()).await);
     assert!(reason.starts_with("deleting the value 3/"), "{reason}");
     assert!(reason.contains("too many records at once: one transaction deletes at most 4096"), "{reason}");
-    open.commit().await.unwrap();
+    open.commit_despite_failures().await.unwrap();
     assert_eq!(kv.count().await.unwrap(), 1_024);
     // A read that exceeds the limit is refused, and the transaction can continue.
     let open = client.begin_interactive(Isolation::Serializable).await.unwrap();

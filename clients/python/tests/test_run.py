@@ -287,7 +287,7 @@ async def test_engines_route_resolve_and_serve(adb, name, line):
 def test_an_engine_starts_from_its_cache_and_warns_about_a_damaged_one(db, name, line, tmp_path, caplog):
     a, b, _ = line
     cache = tmp_path / "a.graph"
-    cache.write_bytes(b"not a graph")
+    cache.write_bytes(b"")
     engine = db.engine(name, a, cache=cache)
     engine.advertise("shop")
     with db.engine(name, b), running(engine, print):

@@ -8,7 +8,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use meshstore_api::{Error, Result, model::text_file};
+use meshstore_api::{
+    Error, Result,
+    model::{settings_file, text_file},
+};
 
 /// A file with certificates, a key or a token. Every path converts into it.
 ///
@@ -54,7 +57,7 @@ impl CredentialSource {
         }
         match self.content {
             Some(_) => self.reread(),
-            None => self.content = Some(to_utf8(fs::read(path).map_err(failed)?)),
+            None => self.content = Some(to_utf8(read_file(&path).map_err(failed)?)),
         }
         Ok(())
     }
@@ -62,7 +65,7 @@ impl CredentialSource {
     /// Reads the file again. If that fails, the previous content is kept.
     pub(super) fn reread(&mut self) {
         let Some(path) = &self.path else { return };
-        let content = fs::read(path);
+        let content = read_file(path);
         self.read_error = content.as_ref().err().map(ToString::to_string);
         if let Ok(content) = content {
             self.content = Some(to_utf8(content));
@@ -72,6 +75,10 @@ impl CredentialSource {
     pub(super) fn read_error(&self, name: &str) -> Option<Error> {
         self.read_error.as_ref().map(|reason| unreadable(name, reason))
     }
+}
+
+fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    fs::File::open(path).and_then(settings_file::read)
 }
 
 /// The error for a file that cannot be read. It omits the path, in case the secret itself was passed as a path.
@@ -107,6 +114,12 @@ mod tests {
             assert_eq!(source.is_file(), is_followed, "{path}");
             assert_eq!(source.content(), b"kept", "{path}");
         }
+    }
+
+    #[test]
+    fn an_endless_file_is_refused() {
+        let error = CredentialSource::from("/dev/zero").open("ca").unwrap_err();
+        assert!(format!("{error:?}").contains("another kind of file"), "{error}");
     }
 
     #[test]

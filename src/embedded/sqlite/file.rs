@@ -81,10 +81,16 @@ fn connect(path: &Path, mode: OpenFlags) -> Result<Connection, Fault> {
 pub(super) fn open(environment: &Environment, path: &Path) -> Result<Database, Fault> {
     let disk = environment.disk.as_ref();
     let path = &canonical_path(disk, path)?;
+    // SQLite takes a file of one byte for an empty one, and would overwrite it.
+    if path.metadata().is_ok_and(|metadata| metadata.len() == 1) {
+        return Err(foreign(path, "not a SQLite file"));
+    }
     let mut lock_path = path.as_os_str().to_owned();
     lock_path.push("-lock");
     let lock_path = PathBuf::from(lock_path);
-    let lock = disk.open(&lock_path, OpenMode::Create).map_err(|error| Fault::io("cannot open", &lock_path, &error))?;
+    // An existing file is not truncated, since it may not be ours.
+    let lock_mode = if lock_path.exists() { OpenMode::Write } else { OpenMode::Create };
+    let lock = disk.open(&lock_path, lock_mode).map_err(|error| Fault::io("cannot open", &lock_path, &error))?;
     if !lock.try_lock().map_err(|error| Fault::io("cannot lock", &lock_path, &error))? {
         let reason = "is open already, in this or another process; only one store can use a file at a time";
         return Err(Fault::new(format!("{} {reason}", path.display())));
@@ -136,9 +142,8 @@ fn canonical_path(disk: &dyn Disk, path: &Path) -> Result<PathBuf, Fault> {
 /// this one.
 fn is_new(connection: &Connection, path: &Path) -> Result<bool, Fault> {
     let number = |sql: &str| connection.query_row(sql, [], |row| row.get::<_, i32>(0));
-    let foreign = |description: &str| Fault::new(format!("{} is {description}; it was not changed", path.display()));
     let to_fault = |error: rusqlite::Error| match error.sqlite_error_code() {
-        Some(ErrorCode::NotADatabase) => foreign("not a SQLite file"),
+        Some(ErrorCode::NotADatabase) => foreign(path, "not a SQLite file"),
         _ => fault("open", path, &error),
     };
     match number("PRAGMA application_id").map_err(to_fault)? {
@@ -150,8 +155,12 @@ fn is_new(connection: &Connection, path: &Path) -> Result<bool, Fault> {
             ))),
         },
         0 if number("SELECT count(*) FROM sqlite_schema").map_err(to_fault)? == 0 => Ok(true),
-        _ => Err(foreign("a SQLite database of another program")),
+        _ => Err(foreign(path, "a SQLite database of another program")),
     }
+}
+
+fn foreign(path: &Path, description: &str) -> Fault {
+    Fault::new(format!("{} is {description}; it was not changed", path.display()))
 }
 
 /// Turns an empty file into a store, in one transaction.

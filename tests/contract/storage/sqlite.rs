@@ -93,6 +93,13 @@ async fn files_of_another_kind_are_refused_and_left_alone() {
     )
     .unwrap();
     assert!(refused(&text).contains("not a SQLite file"), "{}", refused(&text));
+    let neighbour = home.path().join("text-lock");
+    fs::write(&neighbour, "kept").unwrap();
+    refused(&text);
+    assert_eq!(fs::read_to_string(&neighbour).unwrap(), "kept");
+    fs::write(&text, "7").unwrap();
+    assert!(refused(&text).contains("not a SQLite file"), "{}", refused(&text));
+    assert_eq!(fs::read_to_string(&text).unwrap(), "7");
     let other = home.path().join("other.db");
     let foreign = |sql: &str| {
         let connection = rusqlite::Connection::open(&other).unwrap();

@@ -1,15 +1,18 @@
 //! The cache file of an engine: a CRC-32C checksum, followed by a `GraphCache` message (`presence.proto`).
 //!
-//! It is replaced by a rename, and not synced: after a crash of the machine it may be stale or corrupt, and both cases are handled.
+//! The path may name another file by mistake. So a file is read or replaced only if it is empty or begins like a cache. It is
+//! replaced by a rename after a sync, so that a crash of the machine cannot make it unrecognisable.
 
 use std::{
-    fs, io,
+    fs::{self, File},
+    io::{self, Read, Write},
     path::PathBuf,
     sync::Arc,
     time::{Duration, UNIX_EPOCH},
 };
 
 use meshstore_api::{
+    Error, Result,
     model::{millis, presence::Graph, service::NodeServices},
     proto::{
         ReadResponse,
@@ -21,6 +24,13 @@ use prost::Message;
 
 use super::replica::Snapshot;
 
+/// Enough bytes for the checksum and the names of the mesh and the node.
+const HEAD_BYTES: u64 = 1_024;
+/// The protobuf tags of the fields `mesh`, `node` and `confirmed_at_ms`, with which every cache begins.
+const MESH_TAG: u8 = 0x0a;
+const NODE_TAG: u8 = 0x12;
+const TIME_TAG: u8 = 0x18;
+
 #[derive(Clone, Debug)]
 pub(super) struct CacheFile {
     pub(super) path: PathBuf,
@@ -29,7 +39,28 @@ pub(super) struct CacheFile {
 }
 
 impl CacheFile {
-    /// Reads and verifies the file; `None` if it does not exist.
+    /// Checks that the path is free for a cache. Errors: `InvalidArgument`.
+    pub(super) fn check(&self) -> Result<()> {
+        self.check_replaceable().map_err(|error| {
+            let rule = format!("must name a new file or an engine's cache, but {error}; choose another path");
+            Error::invalid("cache", self.path.display().to_string(), rule)
+        })
+    }
+
+    fn check_replaceable(&self) -> io::Result<()> {
+        let metadata = match fs::metadata(&self.path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            metadata => metadata?,
+        };
+        if !metadata.is_file() {
+            return Err(io::Error::other("it is not a regular file"));
+        }
+        let mut head = Vec::new();
+        File::open(&self.path)?.take(HEAD_BYTES).read_to_end(&mut head)?;
+        if head.is_empty() || begins_like_cache(&head) { Ok(()) } else { Err(io::Error::other("it holds other data")) }
+    }
+
+    /// Reads and verifies a file that has passed [`check`](Self::check); `None` if it does not exist.
     pub(super) fn read(&self) -> io::Result<Option<Snapshot>> {
         let bytes = match fs::read(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -56,14 +87,62 @@ impl CacheFile {
         let cache = v1::GraphCache {
             mesh: self.mesh.clone(),
             node: self.node.clone(),
-            confirmed_at_ms: millis(confirmed_at.duration_since(UNIX_EPOCH).unwrap_or_default()),
+            // Protobuf omits a field that is 0, but the file is recognised by this one.
+            confirmed_at_ms: millis(confirmed_at.duration_since(UNIX_EPOCH).unwrap_or_default()).max(1),
             graph: Some(ReadResponse::with_header(header, Graph::clone(graph))),
             services: services.values().cloned().map(Into::into).collect(),
         };
         let message = cache.encode_to_vec();
+        self.check_replaceable()?;
         let mut temporary = self.path.clone().into_os_string();
-        temporary.push(".tmp");
-        fs::write(&temporary, [&crc32c::crc32c(&message).to_be_bytes(), message.as_slice()].concat())?;
+        temporary.push(".meshstore-tmp");
+        let mut options = File::options();
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+        let mut file = options.write(true).create(true).truncate(true).open(&temporary)?;
+        file.write_all(&[&crc32c::crc32c(&message).to_be_bytes(), message.as_slice()].concat())?;
+        file.sync_data()?;
         fs::rename(&temporary, &self.path)
+    }
+}
+
+fn begins_like_cache(head: &[u8]) -> bool {
+    let message = head.get(size_of::<u32>()..);
+    let after_mesh = message.and_then(|message| skip_name(message, MESH_TAG));
+    let after_node = after_mesh.and_then(|rest| skip_name(rest, NODE_TAG));
+    after_node.is_some_and(|rest| rest.first() == Some(&TIME_TAG))
+}
+
+/// The bytes after a string field; `None` unless they begin with a whole field that has this tag.
+fn skip_name(bytes: &[u8], tag: u8) -> Option<&[u8]> {
+    let mut rest = bytes.strip_prefix(&[tag])?;
+    let length = prost::decode_length_delimiter(&mut rest).ok()?;
+    rest.get(length..)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_or_empty_file_or_a_cache_may_be_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let cache = CacheFile { path: directory.path().join("a.graph"), mesh: "lab".into(), node: "a".into() };
+        cache.check().unwrap();
+
+        let other =
+            v1::GraphCache { mesh: "m".repeat(255), node: "n".repeat(255), confirmed_at_ms: 1, ..Default::default() };
+        for content in [Vec::new(), [vec![0; 4], other.encode_to_vec()].concat()] {
+            fs::write(&cache.path, content).unwrap();
+            cache.check().unwrap();
+        }
+        for content in ["x", "mesh\n\nname: lab, and more than ten bytes"] {
+            fs::write(&cache.path, content).unwrap();
+            assert!(
+                matches!(cache.check(), Err(Error::InvalidArgument { field, .. }) if field == "cache"),
+                "{content}"
+            );
+        }
+        CacheFile { path: directory.path().into(), ..cache }.check().unwrap_err();
     }
 }

@@ -37,7 +37,7 @@ impl EngineBuilder {
     /// A runner, which keeps the node present and hands its messages to a handler. It reads the cache file, and does not contact the
     /// store until it [runs](EngineRunner::run).
     ///
-    /// Errors: `InvalidArgument`.
+    /// Errors: `InvalidArgument`, also if the path of the cache names a file with other data.
     pub fn runner(self, options: impl Into<EngineOptions>) -> Result<EngineRunner> {
         let options = options.into();
         options.run.check()?;
@@ -50,14 +50,18 @@ impl EngineBuilder {
         // As for a plain presence, the node may be given by its address.
         let name =
             presence.node.strip_prefix(&qualified_address(&presence.mesh, "")).unwrap_or(&presence.node).to_owned();
-        let cache = |path| CacheFile { path, mesh: presence.mesh.clone(), node: name.clone() };
+        let cache =
+            options.cache.clone().map(|path| CacheFile { path, mesh: presence.mesh.clone(), node: name.clone() });
+        if let Some(cache) = &cache {
+            cache.check()?;
+        }
         Ok(EngineRunner(Arc::new(Shared {
             control: Arc::new(Control::new(presence.client.without_fence())),
             declared: watch::Sender::new(Declared { state_json: presence.state_json.clone(), ..Declared::default() }),
             declaring: Mutex::default(),
             written: watch::Sender::new(WrittenVersions::default()),
             joined: watch::Sender::new(None),
-            replica: Replica::new(&name, options.cache.clone().map(cache)),
+            replica: Replica::new(&name, cache),
             name,
             options,
             builder: self,

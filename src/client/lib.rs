@@ -25,6 +25,7 @@ pub mod repositories;
 pub mod storage;
 pub mod testing;
 pub mod transaction;
+pub mod write_back;
 
 mod admin;
 mod builder;

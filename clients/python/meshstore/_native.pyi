@@ -1,5 +1,5 @@
 from asyncio import Future
-from typing import Any, Generic, TypeVar, final
+from typing import Any, Callable, Generic, TypeVar, final
 
 from ._connecting import Settings
 from ._engine_runner import EngineSettings
@@ -9,6 +9,7 @@ _T = TypeVar("_T")
 VERSION: str
 
 def checksum(content: bytes) -> int: ...
+def write_back(stored: str, after: str, round_trip: Callable[[str], str | None]) -> str: ...
 
 @final
 class Pending(Generic[_T]):

@@ -20,6 +20,11 @@ mod watch;
 /// The Rust client of meshstore. Use the package `meshstore`, not this module.
 #[pyo3::pymodule(name = "_native")]
 mod native {
+    use std::cell::OnceCell;
+
+    use meshstore_client::write_back::Defaults;
+    use pyo3::{Bound, PyAny, PyResult, types::PyAnyMethods};
+
     #[pymodule_export]
     use super::{
         connection::Connection,
@@ -39,5 +44,19 @@ mod native {
     #[pyo3::pyfunction]
     fn checksum(content: &[u8]) -> u32 {
         crc32c::crc32c(content)
+    }
+
+    /// The JSON to store when a model instance replaces a stored document. `round_trip` is a function from text to optional text.
+    #[pyo3::pyfunction]
+    fn write_back(stored: &str, after: &str, round_trip: &Bound<'_, PyAny>) -> PyResult<String> {
+        let raised = OnceCell::new();
+        let call = |text: &str| round_trip.call1((text,))?.extract::<Option<String>>();
+        let merged = meshstore_client::write_back::write_back(stored, after, Defaults::Write, |text| {
+            call(text).unwrap_or_else(|error| {
+                raised.get_or_init(|| error);
+                None
+            })
+        });
+        raised.into_inner().map_or(Ok(merged), Err)
     }
 }

@@ -10,7 +10,6 @@ pub(crate) mod broker;
 pub(crate) mod cache;
 pub(crate) mod data_client;
 pub(crate) mod find;
-mod merge;
 pub(crate) mod migrations;
 pub(crate) mod retention;
 mod statistics;

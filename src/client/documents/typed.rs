@@ -2,13 +2,17 @@
 
 use std::{fmt, marker::PhantomData};
 
-use meshstore_api::{Error, Result, model::document::Document};
+use meshstore_api::{Error, Result};
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Documents, merge::merge};
-use crate::{Cached, Find, Page, Written, transport::backoff::Jitter};
+use super::Documents;
+use crate::{
+    Cached, Find, Page, Written,
+    transport::backoff::Jitter,
+    write_back::{Defaults, round_trip, write_back},
+};
 
-/// How many conflicts [`TypedDocuments::modify`] tolerates before it gives up.
+/// How many conflicts an edit tolerates before it gives up.
 const MAX_ATTEMPTS: u32 = 64;
 
 /// A collection whose documents have the type `T`; see [`Documents::typed`]. The field `_id` of `T`, if any, is the id of the
@@ -96,35 +100,50 @@ impl<T: Serialize + DeserializeOwned> TypedDocuments<T> {
         self.documents.find(filter)?.all().await?.iter().map(|document| document.parse()).collect()
     }
 
-    /// Replaces a document.
+    /// Replaces the fields of a document that `T` has. Its other fields stay; [`Documents::replace`] removes them.
     ///
-    /// Errors: as for [`Documents::replace`].
+    /// Errors: as for [`Documents::get`] and [`Documents::replace`]; `Conflict` after 64 conflicts with other writers.
     pub async fn replace(&self, id: &str, document: &T) -> Result<Written> {
-        self.documents.replace(id, document).await
+        let after = self.documents.client().serialize_for_write("document", document)?;
+        let jitter = Jitter::new(None);
+        let replace = async {
+            for attempt in 1..=MAX_ATTEMPTS {
+                let found = self.documents.linearizable().get(id).await?;
+                let json = write_back(&found.json, &after, Defaults::Write, round_trip::<T>);
+                // A write that takes nothing from the stored document need not be guarded.
+                let if_revision = (json != after).then_some(found.revision);
+                match self.documents.replace_json(id, json, if_revision, false).await {
+                    Err(Error::ConditionFailed(_)) => tokio::time::sleep(jitter.backoff(attempt)).await,
+                    result => return result,
+                }
+            }
+            Err(Error::Conflict(format!("the document {id}")))
+        };
+        self.documents.client().begin_write("Broker/Replace").finish(replace.await)
     }
 
     /// Reads a document, applies `change` to it, writes it back, and returns the result. If the document was changed in the
     /// meantime, it is read and `change` is called again. What `change` does not touch stays as it is stored, including the
-    /// fields that `T` does not have. Those are lost only if `T` could not read the result, as when a field is stored under an
-    /// alias.
+    /// fields that `T` does not have.
     ///
     /// Errors: as for [`Documents::get`] and [`Documents::replace`]; `Conflict` after 64 conflicts with other writers.
     pub async fn modify(&self, id: &str, mut change: impl FnMut(&mut T)) -> Result<T> {
         let jitter = Jitter::new(None);
-        for attempt in 1..=MAX_ATTEMPTS {
-            let found = self.documents.get(id).await?;
-            let mut document = found.parse()?;
-            let before = serde_json::to_string(&document).unwrap_or_default();
-            change(&mut document);
-            let after = self.documents.client().serialize_for_write("document", &document)?;
-            let merged = Document { json: merge(&found.json, &before, &after), ..found };
-            let json = if merged.parse::<T>().is_ok() { merged.json } else { after };
-            match self.documents.replace_json(id, json, Some(merged.revision), false).await {
-                Err(Error::ConditionFailed(_)) => tokio::time::sleep(jitter.backoff(attempt)).await,
-                result => return result.map(|_| document),
+        let modify = async {
+            for attempt in 1..=MAX_ATTEMPTS {
+                let found = self.documents.get(id).await?;
+                let mut document: T = found.parse()?;
+                change(&mut document);
+                let after = self.documents.client().serialize_for_write("document", &document)?;
+                let json = write_back(&found.json, &after, Defaults::Omit, round_trip::<T>);
+                match self.documents.replace_json(id, json, Some(found.revision), false).await {
+                    Err(Error::ConditionFailed(_)) => tokio::time::sleep(jitter.backoff(attempt)).await,
+                    result => return result.map(|_| document),
+                }
             }
-        }
-        Err(Error::Conflict(format!("the document {id}")))
+            Err(Error::Conflict(format!("the document {id}")))
+        };
+        self.documents.client().begin_write("Broker/Replace").finish(modify.await)
     }
 }
 

@@ -9,7 +9,11 @@ use super::{
     Condition, DeleteOptions, Entry, Filter, GetOptions, Metadata, QueryOptions, Saved, SetOptions, SortField, Storage,
     Value, walk::Walk,
 };
-use crate::{pages::MAX_LIST_ATTEMPTS, transport::backoff::Jitter};
+use crate::{
+    pages::MAX_LIST_ATTEMPTS,
+    transport::backoff::Jitter,
+    write_back::{Defaults, round_trip, write_back},
+};
 
 /// How many times a read-modify-write is tried before it gives up because of conflicts.
 const MAX_ATTEMPTS: u32 = 32;
@@ -23,6 +27,8 @@ impl dyn Storage {
 
 /// The values of a namespace, each of which is the JSON of a `T`. Create it with the method `typed` of an `Arc<dyn
 /// `[`Storage`]`>`.
+///
+/// A write keeps the fields of the stored value that `T` does not have. [`Storage::set`] removes them.
 ///
 /// ```
 /// # use std::sync::Arc;
@@ -103,7 +109,11 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
     ///
     /// Errors: `Unexpected` if the value does not have the shape of a `T`, with the path of the mismatch.
     pub async fn find(&self, key: &str) -> Result<Option<TypedEntry<T>>> {
-        match self.get(key).await {
+        self.find_entry(key).await?.map(|entry| self.parse(entry)).transpose()
+    }
+
+    async fn find_entry(&self, key: &str) -> Result<Option<Entry>> {
+        match self.storage.get(key, GetOptions::from(self.namespace.as_str())).await {
             Ok(entry) => Ok(Some(entry)),
             Err(Error::NotFound { .. }) => Ok(None),
             Err(error) => Err(error),
@@ -112,25 +122,25 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
 
     /// Creates or overwrites a value.
     ///
-    /// Errors: `InvalidArgument` if the value cannot be serialized as JSON, with the path of the problem; others as for
-    /// [`set`](Storage::set).
+    /// Errors: `InvalidArgument` if the value cannot be serialized as JSON, with the path of the problem; `Conflict` if
+    /// others kept changing it; others as for [`get`](Storage::get) and [`set`](Storage::set).
     pub async fn set(&self, key: &str, value: &T) -> Result<Saved> {
-        self.write(key, value, SetOptions::from(self.namespace.as_str())).await
+        self.overwrite(key, value, None).await
     }
 
     /// Creates a value, and does not overwrite an existing one.
     ///
     /// Errors: `AlreadyExists`; others as for [`set`](Self::set).
     pub async fn create(&self, key: &str, value: &T) -> Result<Saved> {
-        self.write(key, value, SetOptions { overwrite: false, ..SetOptions::from(self.namespace.as_str()) }).await
+        let options = SetOptions { overwrite: false, ..SetOptions::from(self.namespace.as_str()) };
+        self.storage.set(key, Value::Json(self.serialize(key, value)?), options).await
     }
 
     /// Writes a value if the condition holds for the existing one.
     ///
     /// Errors: `ConditionFailed`; others as for [`set`](Self::set).
     pub async fn compare_and_set(&self, key: &str, value: &T, condition: Condition) -> Result<Saved> {
-        let options = SetOptions { condition: Some(condition), ..SetOptions::from(self.namespace.as_str()) };
-        self.write(key, value, options).await
+        self.overwrite(key, value, Some(condition)).await
     }
 
     /// Deletes a value, and returns whether it existed.
@@ -208,12 +218,16 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
     ) -> Result<bool, E> {
         let jitter = Jitter::new(None);
         for attempt in 1..=MAX_ATTEMPTS {
-            let found = self.find(key).await?;
+            let found = self.find_entry(key).await?;
             // Compares the revision and not the version: a value that was deleted and created again has version 1 again.
             let unchanged =
                 found.as_ref().map_or(Condition::Missing, |found| Condition::ModRevision(found.metadata.mod_revision));
-            let result = match modify(found.map(|found| found.value))? {
-                Modify::Write(value) => self.compare_and_set(key, &value, unchanged).await.map(|_| true),
+            let before = found.clone().map(|found| self.parse(found)).transpose()?;
+            let result = match modify(before.map(|before| before.value))? {
+                Modify::Write(value) => {
+                    let text = Self::merged(found.as_ref(), &self.serialize(key, &value)?, Defaults::Omit);
+                    self.write(key, text, Some(unchanged)).await.map(|_| true)
+                }
                 Modify::Delete if unchanged == Condition::Missing => return Ok(false),
                 Modify::Delete => self.storage.delete(key, self.only_if(unchanged)).await,
                 Modify::Leave => return Ok(false),
@@ -230,7 +244,38 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
         DeleteOptions { condition: Some(condition), ..DeleteOptions::from(self.namespace.as_str()) }
     }
 
-    async fn write(&self, key: &str, value: &T, options: SetOptions) -> Result<Saved> {
+    async fn overwrite(&self, key: &str, value: &T, condition: Option<Condition>) -> Result<Saved> {
+        let after = self.serialize(key, value)?;
+        let allows_any_version = matches!(condition, None | Some(Condition::Exists));
+        let jitter = Jitter::new(None);
+        for attempt in 1..=MAX_ATTEMPTS {
+            let found = self.find_entry(key).await?;
+            let text = Self::merged(found.as_ref(), &after, Defaults::Write);
+            // What is taken from the stored value must not undo a concurrent change of it.
+            let Some(found) = found.filter(|_| allows_any_version && text != after) else {
+                return self.write(key, text, condition).await;
+            };
+            match self.write(key, text, Some(Condition::ModRevision(found.metadata.mod_revision))).await {
+                Err(Error::ConditionFailed(_)) => tokio::time::sleep(jitter.backoff(attempt)).await,
+                result => return result,
+            }
+        }
+        Err(Error::Conflict(self.describe(key)))
+    }
+
+    fn merged(found: Option<&Entry>, after: &str, defaults: Defaults) -> String {
+        match found {
+            Some(Entry { value: Value::Json(stored), .. }) => write_back(stored, after, defaults, round_trip::<T>),
+            _ => after.into(),
+        }
+    }
+
+    async fn write(&self, key: &str, text: String, condition: Option<Condition>) -> Result<Saved> {
+        let options = SetOptions { condition, ..SetOptions::from(self.namespace.as_str()) };
+        self.storage.set(key, Value::Json(text), options).await
+    }
+
+    fn serialize(&self, key: &str, value: &T) -> Result<String> {
         finite::check(value).map_err(|error| {
             let rule = format!("must be writable as JSON, for {}: {error}", self.describe(key));
             Error::invalid("value", "", rule)
@@ -246,9 +291,7 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
             );
             Error::invalid("value", "", rule)
         })?;
-        let text = String::from_utf8(text)
-            .map_err(|error| Error::Unexpected(format!("the JSON is not valid text: {error}")))?;
-        self.storage.set(key, Value::Json(text), options).await
+        String::from_utf8(text).map_err(|error| Error::Unexpected(format!("the JSON is not valid text: {error}")))
     }
 
     fn parse(&self, entry: Entry) -> Result<TypedEntry<T>> {

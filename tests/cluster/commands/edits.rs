@@ -117,10 +117,15 @@ async fn a_typed_edit_keeps_the_other_fields(client: &Client) {
     let items = client.broker("shop").collection("items");
     items.declare(Declaration::new()).await.unwrap();
     items.replace_json("a", r#"{"price":1.10,"note":"new","count":1}"#.into(), None, true).await.unwrap();
-    items.insert(&json!({ "_id": "b", "amount": 1, "price": 2.5 })).await.unwrap();
+    items.insert(&json!({ "_id": "b", "amount": 1, "note": "old", "price": 2.5 })).await.unwrap();
     for id in ["a", "b"] {
         items.clone().typed::<Item>().modify(id, |item| item.count += 1).await.unwrap();
     }
     assert_eq!(items.get("a").await.unwrap().json, r#"{"_id":"a","price":1.10,"note":"new","count":2}"#);
-    assert_eq!(items.get("b").await.unwrap().json, r#"{"_id":"b","count":2,"price":2.5}"#);
+    assert_eq!(items.get("b").await.unwrap().json, r#"{"_id":"b","note":"old","price":2.5,"count":2}"#);
+
+    let typed = items.typed::<Item>();
+    let read = typed.get("a").await.unwrap();
+    typed.replace("a", &Item { count: 3, ..read }).await.unwrap();
+    assert_eq!(items.get("a").await.unwrap().json, r#"{"_id":"a","price":1.10,"note":"new","count":3}"#);
 }

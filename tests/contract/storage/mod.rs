@@ -106,6 +106,7 @@ macro_rules! general_cases {
             expiry::only_the_first_increment_sets_the_time_to_live,
             typed::typed_values_are_written_and_read_back,
             typed::a_type_mismatch_is_reported_with_its_path,
+            typed::a_typed_write_keeps_the_fields_that_its_type_lacks,
             typed::concurrent_read_modify_writes_lose_no_update,
             typed::a_modification_may_delete_leave_or_refuse,
             moving::an_export_is_imported_exactly,

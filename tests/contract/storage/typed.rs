@@ -79,6 +79,25 @@ pub async fn a_type_mismatch_is_reported_with_its_path(storage: &Through) {
     assert_eq!(invalid_field(nan.set("pairs", &[((1, 2), 3)].into()).await), "value");
 }
 
+pub async fn a_typed_write_keeps_the_fields_that_its_type_lacks(storage: &Through) {
+    let parts = parts(storage);
+    let namespace = parts.namespace();
+    let stored = |pieces: u32| {
+        Value::Json(format!(
+            r#"{{"name":"bolt","price":1.10,"stock":[{{"place":"shelf","row":2,"pieces":{pieces}}}]}}"#
+        ))
+    };
+    let read = async || storage.0.get("bolt", namespace.into()).await.unwrap().value;
+    storage.0.set("bolt", stored(1), namespace.into()).await.unwrap();
+
+    parts.set("bolt", &part(2)).await.unwrap();
+    assert_eq!(read().await, stored(2));
+    parts.compare_and_set("bolt", &part(3), Condition::Version(2)).await.unwrap();
+    assert_eq!(read().await, stored(3));
+    parts.read_modify_write("bolt", |_| Ok::<_, Error>(Modify::Write(part(4)))).await.unwrap();
+    assert_eq!(read().await, stored(4));
+}
+
 pub async fn concurrent_read_modify_writes_lose_no_update(Through(storage): &Through) {
     let counters: Typed<u64> = storage.typed(unique("counters"));
     let mut writers = JoinSet::new();

@@ -1,5 +1,7 @@
 //! Compiles a filter into a tree of predicates, and evaluates it on documents.
 
+use std::slice;
+
 use meshstore_api::{
     Error, Result, limits,
     model::{
@@ -11,6 +13,7 @@ use serde_json::value::RawValue;
 
 use super::{
     Document, Field,
+    date_operand::DateOperand,
     value::Value,
     walk::{FoundValue, filter_values},
 };
@@ -63,6 +66,10 @@ pub enum Check {
     In(Vec<Value<'static>>),
     /// Equal to none of these values.
     NotIn(Vec<Value<'static>>),
+    /// In this relation to one of these dates.
+    Dates(Relation, Vec<DateOperand>),
+    /// A list that has this date.
+    ContainsDate(DateOperand),
 }
 
 impl Matcher {
@@ -138,6 +145,7 @@ impl Node {
             Self::Not(node) => node.cost(),
             Self::Test(test) | Self::LikeMongodb(test) => match &test.check {
                 Check::In(list) | Check::NotIn(list) => 1 + list.len() / OPERANDS_PER_COST,
+                Check::Dates(_, list) => 1 + list.len() / OPERANDS_PER_COST,
                 _ => 1,
             },
         }
@@ -175,7 +183,7 @@ impl Test {
         };
         found.iter().any(|found| match (&found.value, &self.check) {
             (None, check) => check.holds(&Value::Null),
-            (Some(value), check @ Check::Contains(_)) => check.holds(value),
+            (Some(value), check @ (Check::Contains(_) | Check::ContainsDate(_))) => check.holds(value),
             (Some(_), check) => found.meets(&|value| check.holds(value)),
         })
     }
@@ -203,6 +211,13 @@ impl Check {
             Self::EndsWith(expected) => matches!(found, Value::Text(found) if found.ends_with(expected)),
             Self::In(expected) => expected.iter().any(|expected| found.equals(expected)),
             Self::NotIn(excluded) => !excluded.iter().any(|excluded| found.equals(excluded)),
+            Self::Dates(relation, dates) => DateOperand::any_relates(dates, *relation, found),
+            Self::ContainsDate(date) => {
+                let Value::List(list) = found else { return false };
+                let is_date =
+                    |element: &Value<'_>| DateOperand::any_relates(slice::from_ref(date), Relation::Equal, element);
+                Value::elements(list).is_some_and(|all| all.iter().flatten().any(is_date))
+            }
         }
     }
 }
@@ -229,25 +244,62 @@ fn compile_node(filter: &Filter, location: &str) -> Result<Node> {
         }
         Filter::Any(filters) => Node::Any(list("or", filters)?),
         Filter::Not(filter) => Node::Not(Box::new(compile_node(filter, &format!("{location}.not"))?)),
-        Filter::Field(comparison) if !comparison.like_mongodb => Node::Test(compile_test(comparison, location)?),
-        Filter::Field(comparison) => {
-            let Test { field, check } = compile_test(comparison, location)?;
-            let negation = |field, check| Node::Not(Box::new(Node::LikeMongodb(Test { field, check })));
-            match check {
-                // A key is never missing, and never a list.
-                check if field == Field::Key => Node::Test(Test { field, check }),
-                Check::NotEqual(value) => negation(field, Check::Equal(value)),
-                Check::NotIn(values) => negation(field, Check::In(values)),
-                check => Node::LikeMongodb(Test { field, check }),
-            }
-        }
+        Filter::Field(comparison) => compile_comparison(comparison, location)?,
     })
 }
 
-fn compile_test(comparison: &Comparison, location: &str) -> Result<Test> {
-    let Comparison { field, operator, operand, .. } = comparison;
+fn compile_comparison(comparison: &Comparison, location: &str) -> Result<Node> {
+    let Comparison { field, operator, operand, like_mongodb } = comparison;
     let field = Field::parse(&format!("{location}.field"), field)?;
-    Ok(Test { field, check: check(*operator, operand, &format!("{location}.value"))? })
+    let location = &format!("{location}.value");
+    let node = |check: Check| {
+        let test = |check| Test { field: field.clone(), check };
+        match check {
+            // A key is never missing, and never a list.
+            check if !like_mongodb || field == Field::Key => Node::Test(test(check)),
+            Check::NotEqual(value) => Node::Not(Box::new(Node::LikeMongodb(test(Check::Equal(value))))),
+            Check::NotIn(values) => Node::Not(Box::new(Node::LikeMongodb(test(Check::In(values))))),
+            check => Node::LikeMongodb(test(check)),
+        }
+    };
+    let dated = |relation, dates: Vec<DateOperand>| {
+        let bounds = DateOperand::string_bounds(&dates, relation);
+        let bounds = bounds.into_iter().map(|(relation, bound)| Check::Relates(relation, bound));
+        Node::All(bounds.chain([Check::Dates(relation, dates)]).map(node).collect())
+    };
+    let excluding =
+        |others, dates| Node::All(vec![node(Check::NotIn(others)), Node::Not(Box::new(dated(Relation::Equal, dates)))]);
+
+    if let Some(date) = DateOperand::parse(operand, location)? {
+        return Ok(match operator {
+            Operator::Eq => dated(Relation::Equal, vec![date]),
+            Operator::Ne => excluding(Vec::new(), vec![date]),
+            Operator::Gt => dated(Relation::Greater, vec![date]),
+            Operator::Gte => dated(Relation::GreaterOrEqual, vec![date]),
+            Operator::Lt => dated(Relation::Less, vec![date]),
+            Operator::Lte => dated(Relation::LessOrEqual, vec![date]),
+            Operator::Contains => node(Check::ContainsDate(date)),
+            Operator::StartsWith | Operator::EndsWith | Operator::In | Operator::Nin => {
+                node(check(*operator, operand, location)?)
+            }
+        });
+    }
+    let plain = check(*operator, operand, location)?;
+    let (Check::In(values) | Check::NotIn(values)) = &plain else { return Ok(node(plain)) };
+    let mut dates = Vec::new();
+    let mut others = Vec::new();
+    for (item, value) in serde_json::from_str::<Vec<&RawValue>>(operand).unwrap_or_default().iter().zip(values) {
+        match DateOperand::parse(item.get(), location)? {
+            Some(date) => dates.push(date),
+            None => others.push(value.clone()),
+        }
+    }
+    Ok(match operator {
+        _ if dates.is_empty() => node(plain),
+        Operator::Nin => excluding(others, dates),
+        _ if others.is_empty() => dated(Relation::Equal, dates),
+        _ => Node::Any(vec![node(Check::In(others)), dated(Relation::Equal, dates)]),
+    })
 }
 
 /// Parses the operand of an operator, a JSON text. Errors: `InvalidArgument` naming `location`.

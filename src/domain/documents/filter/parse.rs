@@ -22,7 +22,7 @@ use crate::{
         },
         text::TextQuery,
     },
-    query::{self, decimal::Decimal, filter::Check, value::Value},
+    query::{self, date_operand::DateOperand, decimal::Decimal, filter::Check, value::Value},
 };
 
 /// Longest pattern of a regular expression, in bytes.
@@ -281,7 +281,11 @@ impl Parser {
                 Check::EndsWith(suffix) => Ok(Condition::EndsWith(suffix)),
                 other => Ok(Condition::Contains(other)),
             },
-            "$contains" => check(Operator::Contains).map(Condition::Contains),
+            "$contains" if self.is_stored => check(Operator::Contains).map(Condition::Contains),
+            "$contains" => match DateOperand::parse(text, location)? {
+                Some(date) => Ok(Condition::Contains(Check::ContainsDate(date))),
+                None => check(Operator::Contains).map(Condition::Contains),
+            },
             "$regex" => match regex_literal(text) {
                 Some(literal) => self.regex_literal(literal, options.map(RawValue::get), location),
                 None => self.regex(text, options.map(RawValue::get), location),

@@ -72,9 +72,9 @@ pub(crate) fn convert_value(location: &str, text: &str) -> Result<Option<String>
             Some(id) => Ok(Some(serde_json::Value::from(id).to_string())),
             None => invalid("must be a string"),
         },
-        DATE => match parse_unix_ms(inner).and_then(datetime::from_unix_ms) {
+        DATE => match datetime::parse_unix_ms(inner).and_then(datetime::from_unix_ms) {
             Some(date) => Ok(Some(format!("\"{date}\""))),
-            None => invalid("must be a time with its zone (2025-11-22T00:00:00Z), or milliseconds since 1970"),
+            None => invalid(datetime::EXPECTED_EXTENDED),
         },
         "$numberInt" | "$numberLong" | "$numberDouble" | "$numberDecimal" => {
             match string().filter(|text| is_number(text)) {
@@ -84,21 +84,6 @@ pub(crate) fn convert_value(location: &str, text: &str) -> Result<Option<String>
         }
         _ => Ok(None),
     }
-}
-
-fn parse_unix_ms(inner: &str) -> Option<i64> {
-    Some(match inner.as_bytes().first()? {
-        b'"' => {
-            let instant = datetime::parse_any_offset(&serde_json::from_str::<String>(inner).ok()?)?;
-            i64::try_from(instant.unix_timestamp_nanos().div_euclid(1_000_000)).ok()?
-        }
-        b'{' => {
-            let (name, ms) = only_member(inner)?;
-            (name == "$numberLong").then_some(())?;
-            serde_json::from_str::<String>(ms).ok()?.parse().ok()?
-        }
-        _ => inner.parse().ok()?,
-    })
 }
 
 /// Replaces every Extended JSON object in a text by its plain value, and leaves the rest unchanged. The text must be valid
@@ -130,7 +115,7 @@ pub(crate) fn unwrap_marked_dates<'t>(location: &str, text: &'t str) -> Result<C
 fn is_bson_only(text: &str) -> bool {
     only_member(text).is_some_and(|(name, inner)| match name.as_str() {
         "$numberDouble" | "$numberDecimal" => [r#""NaN""#, r#""Infinity""#, r#""-Infinity""#].contains(&inner),
-        DATE => parse_unix_ms(inner).is_some(),
+        DATE => datetime::parse_unix_ms(inner).is_some(),
         _ => false,
     })
 }

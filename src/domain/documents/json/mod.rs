@@ -2,7 +2,8 @@
 //! JSON, and an editable [`tree`].
 
 pub(super) mod compare;
-pub(super) mod datetime;
 pub(super) mod extended;
 pub(super) mod path;
 pub(super) mod tree;
+
+pub(super) use crate::query::datetime;

@@ -236,6 +236,59 @@ fn by(name: &str, fields: u32, ranges: u32, ordered: bool) -> Access {
 }
 
 #[test]
+fn a_date_selects_the_same_values_in_a_tree_as_in_a_document_filter() {
+    let mut kv = Kv::default();
+    for (key, at) in [
+        ("a", "2026-01-31T12:00:00Z"),
+        ("b", "2026-02-01T01:00:00.0+13:00"),
+        ("c", "2026-01-31T13:00:00+02:00"),
+        ("d", "2026-01-31T09:00:00-04:00"),
+        ("e", "2026-03-01"),
+        ("f", "soon"),
+    ] {
+        kv.set(key, Value::Json(format!(r#"{{"at":"{at}","all":["{at}"]}}"#)));
+    }
+    let marked = r#""2026\u002D01-31T12:00:00.000000Z""#;
+    let wrapped = format!(r#"{{"$date":{marked}}}"#);
+    let extended = r#"{"$date":"2026-01-31T13:00:00+01:00"}"#;
+    let check = |kv: &Kv| {
+        for (field, operator, operand, by_marked, by_extended) in [
+            ("at", "eq", "DATE", "ab", "ab"),
+            ("at", "ne", "DATE", "cdef", "cdef"),
+            ("at", "gt", "DATE", "de", "d"),
+            ("at", "gte", "DATE", "abde", "abd"),
+            ("at", "lt", "DATE", "c", "c"),
+            ("at", "lte", "DATE", "abc", "abc"),
+            ("at", "in", "[DATE]", "ab", "ab"),
+            ("at", "in", r#"["soon",DATE]"#, "abf", "abf"),
+            ("at", "nin", r#"["soon",DATE]"#, "cde", "cde"),
+            ("all", "contains", "DATE", "ab", "ab"),
+        ] {
+            for (in_tree, in_filter, expected) in
+                [(marked, wrapped.as_str(), by_marked), (extended, extended, by_extended)]
+            {
+                let tree = Filter::field(field, operator.parse().unwrap(), operand.replace("DATE", in_tree));
+                let (mut keys, _) = kv.pages(&Query { filter: tree, ..Query::default() });
+                keys.sort();
+                assert_eq!(keys.concat(), expected, "{operator} {in_tree}");
+
+                let filter = format!(r#"{{"{field}":{{"${operator}":{}}}}}"#, operand.replace("DATE", in_filter));
+                let found = search(NAMESPACE, &Query::default(), &filter).unwrap().read(&kv.0.view(9)).unwrap();
+                let mut keys: Vec<String> = found.entries.into_iter().map(|entry| entry.key).collect();
+                keys.sort();
+                assert_eq!(keys.concat(), expected, "{filter}");
+            }
+        }
+    };
+    check(&kv);
+    kv.create_index("at", vec![SortField::ascending("at")]);
+    kv.build();
+    check(&kv);
+    let equal = format!(r#"{{"field":"at","operator":"eq","value":{marked}}}"#);
+    assert!(matches!(explained(&kv, &equal, &[], 10).access, Access::Index { fields: 1, .. }));
+}
+
+#[test]
 fn the_best_index_is_chosen() {
     let mut kv = numbers(300);
     assert_eq!(explained(&kv, r#"{"field":"n","operator":"eq","value":5}"#, &[], 10).access, Access::Scan);

@@ -8,9 +8,10 @@
 
 use std::borrow::Cow;
 
+use serde::Deserialize;
 use time::{Duration, OffsetDateTime, UtcOffset, format_description::well_known::Rfc3339};
 
-use crate::query::value::Value;
+use super::value::Value;
 
 /// Parses an RFC 3339 datetime and converts it to UTC; `None` if it is malformed or its year is not within 0 to 9999.
 pub(crate) fn parse(text: &str) -> Option<OffsetDateTime> {
@@ -27,6 +28,28 @@ pub(crate) fn parse_any_offset(text: &str) -> Option<OffsetDateTime> {
         Some(parse(&format!("{local}Z"))?.replace_offset(parse_offset(offset)?))
     })
 }
+
+/// Parses the JSON inside `{"$date": ...}` to milliseconds since 1970.
+pub(crate) fn parse_unix_ms(json: &str) -> Option<i64> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Long {
+        #[serde(rename = "$numberLong")]
+        digits: String,
+    }
+    match json.as_bytes().first()? {
+        b'"' => {
+            let instant = parse_any_offset(&serde_json::from_str::<String>(json).ok()?)?;
+            i64::try_from(instant.unix_timestamp_nanos().div_euclid(1_000_000)).ok()
+        }
+        b'{' => serde_json::from_str::<Long>(json).ok()?.digits.parse().ok(),
+        _ => json.parse().ok(),
+    }
+}
+
+/// The error message for a `{"$date": ...}` that [`parse_unix_ms`] cannot read.
+pub(crate) const EXPECTED_EXTENDED: &str =
+    "must be a time with its zone (2025-11-22T00:00:00Z), or milliseconds since 1970";
 
 /// Parses `+01:30`, `+0130` or `+01`.
 pub(crate) fn parse_offset(text: &str) -> Option<UtcOffset> {

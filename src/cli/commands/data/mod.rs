@@ -181,13 +181,7 @@ enum Command {
             Examples:\n  \
             meshstore data typescript --service accounts > src/accounts.ts\n  \
             meshstore data typescript --service accounts --check src/accounts.ts")]
-    Typescript {
-        #[command(flatten)]
-        print: Print,
-        /// Give datetime fields the type Date, as the client reads them with dates: 'declared'
-        #[arg(long)]
-        dates: bool,
-    },
+    Typescript(Print),
     /// Print Python dataclasses for all collections that have a schema
     #[command(after_help = "\
             Examples:\n  \
@@ -243,7 +237,7 @@ impl Group {
                 test_migration::run(session, service, directory.existing()?, &temp_dir).await
             }
             Command::Rust(print) => print.run(session, service, Language::Rust).await,
-            Command::Typescript { print, dates } => print.run(session, service, Language::TypeScript { dates }).await,
+            Command::Typescript(print) => print.run(session, service, Language::TypeScript).await,
             Command::Python(print) => print.run(session, service, Language::Python).await,
         }
     }

@@ -7,8 +7,6 @@ use serde_json::json;
 
 use super::{Code, DocumentType, Fields, ID, comment_lines, element, literals, type_name};
 
-const DATE: &str = "Date";
-
 /// A branded id type. The optional brand accepts any plain string, but not the id of another collection.
 const ID_TYPE: &str = "\
 /** The id of a document in a collection. */
@@ -17,32 +15,16 @@ export type Id<Collection extends string, Value = string> = Value & { readonly _
 
 /// Generates the source file for `collections`. `header` is its leading comment.
 pub(super) fn file(header: &str, collections: &[DocumentType]) -> String {
-    file_with(header, collections, "string")
-}
-
-/// Like [`file()`], with `Date` for the fields of the type `datetime`.
-pub(super) fn file_with_dates(header: &str, collections: &[DocumentType]) -> String {
-    file_with(header, collections, DATE)
-}
-
-/// Like `file`, with `datetime` as the TypeScript type of datetime fields.
-fn file_with(header: &str, collections: &[DocumentType], datetime: &str) -> String {
-    let mut code = Code::new(format!("// {header}\n\n{ID_TYPE}"), &["Id", "Array", "Record", datetime]);
+    let mut code = Code::new(format!("// {header}\n\n{ID_TYPE}"), &["Id", "Array", "Record", "Date"]);
     for collection in collections {
-        interface(&mut code, &collection.type_name, &collection.fields, Some(collection), datetime);
+        interface(&mut code, &collection.type_name, &collection.fields, Some(collection));
     }
     code.text
 }
 
 /// Writes the interface for a collection's documents, or for a nested object if `collection` is `None`. Returns its
 /// name.
-fn interface(
-    code: &mut Code,
-    name: &str,
-    fields: &Fields,
-    collection: Option<&DocumentType>,
-    datetime: &str,
-) -> String {
+fn interface(code: &mut Code, name: &str, fields: &Fields, collection: Option<&DocumentType>) -> String {
     let name = code.unique_name(name);
     let mut text = format!(
         "\n{}export interface {name} {{\n",
@@ -53,8 +35,8 @@ fn interface(
     }
     for (field, child) in &fields.children {
         let kind = match child.children.is_empty() {
-            true => kind(&child.rules, datetime),
-            false => interface(code, &format!("{name}{}", type_name(field)), child, None, datetime),
+            true => kind(&child.rules),
+            false => interface(code, &format!("{name}{}", type_name(field)), child, None),
         };
         let kind = match child.is_mandatory() {
             true => format!(": {kind}"),
@@ -70,9 +52,9 @@ fn interface(
     name
 }
 
-fn kind(rules: &FieldRules, datetime: &str) -> String {
-    if rules.kind == FieldType::Datetime && datetime == DATE {
-        return DATE.into();
+fn kind(rules: &FieldRules) -> String {
+    if rules.kind == FieldType::Datetime {
+        return "Date".into();
     }
     if let Some(values) = literals(rules) {
         return values.iter().map(ToString::to_string).collect::<Vec<_>>().join(" | ");
@@ -84,7 +66,7 @@ fn kind(rules: &FieldRules, datetime: &str) -> String {
         (FieldType::Array, Some(collection)) if element(rules).kind == FieldType::Any => {
             format!("Array<{}>", any_id(collection))
         }
-        (FieldType::Array, _) => format!("Array<{}>", kind(&element(rules), datetime)),
+        (FieldType::Array, _) => format!("Array<{}>", kind(&element(rules))),
         (FieldType::String | FieldType::Uuid, Some(collection)) => format!("Id<{collection}>"),
         (FieldType::Integer, Some(collection)) => format!("Id<{collection}, number>"),
         (FieldType::String | FieldType::Date | FieldType::Datetime | FieldType::Uuid, _) => "string".into(),

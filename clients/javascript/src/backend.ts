@@ -76,6 +76,8 @@ export interface Backend {
 export class Connection {
   readonly backend: Backend;
   readonly writes = new WriteTracker();
+  /** The namespaces and collections from which a value with a foreign spelling was read; see `spellings.ts`. */
+  readonly foreignSpellings = new Set<string>();
   readonly #calls = new Set<Promise<unknown>>();
   readonly #closing = new AbortController();
   #closed: Promise<void> | undefined;

@@ -4,9 +4,10 @@ import type { DocumentFilter, Update } from './documents.js';
 import { expected, invalid, withContext } from './errors.js';
 import { Broker } from './generated/meshstore/v1/broker_pb.js';
 import { flag, members, required, unchecked, type Check } from './input.js';
-import { filterJson, jsonObject, type JsonText } from './json.js';
+import { filterJson, jsonObject, JsonText } from './json.js';
 import { modification, type CollectionName } from './requests.js';
 import type { Scope } from './scope.js';
+import { keepSpellings } from './spellings.js';
 
 const { method } = Broker;
 
@@ -53,13 +54,18 @@ const insertOne: Check<Step> = (given, argument) => {
 const replaceOne: Check<Step> = (given, argument) => {
   const checks = { filter: unchecked, replacement: jsonObject, upsert: flag };
   const { filter, replacement, upsert } = members(given, checks, argument);
-  const request = {
-    filterJson: filterJson(filter, `${argument}.filter`),
-    replacementJson: required(replacement, `${argument}.replacement`),
-    upsert,
-  };
+  const selection = { filterJson: filterJson(filter, `${argument}.filter`) };
+  const written = required(replacement, `${argument}.replacement`);
+  const isText = (given as { replacement: unknown }).replacement instanceof JsonText;
   return async (scope, collection) => {
-    const { matched, upsertedId } = await scope.call(method.update, { ...collection, ...request });
+    let replacementJson = written;
+    if (scope.keepsSpellings && !isText) {
+      const { documents, typedFields } = await scope.call(method.find, { ...collection, ...selection, limit: 1 });
+      const stored = documents[0]?.json;
+      if (stored) replacementJson = keepSpellings(written, stored, scope.parse(stored, typedFields));
+    }
+    const request = { ...collection, ...selection, replacementJson, upsert };
+    const { matched, upsertedId } = await scope.call(method.update, request);
     return { matched, modified: matched, upsertedId };
   };
 };

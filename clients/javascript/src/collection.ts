@@ -23,11 +23,12 @@ import type {
 import { expected, unlessMissing } from './errors.js';
 import { Broker, CollectionSettingsSchema, type TypedField } from './generated/meshstore/v1/broker_pb.js';
 import { flag, listOf, nonEmptyText, positive, text, uint32, uint64 } from './input.js';
-import { expressionJson, filterJson, jsonObject, updateJson, type JsonText } from './json.js';
+import { expressionJson, filterJson, jsonObject, JsonText, updateJson } from './json.js';
 import { pages, resultsOf, type PageRequest } from './pages.js';
-import { modification, projection, sort, type CollectionName } from './requests.js';
+import { LINEARIZABLE, modification, projection, sort, type CollectionName } from './requests.js';
 import * as results from './results.js';
 import type { Scope } from './scope.js';
+import { keepSpellings } from './spellings.js';
 import { Transactions } from './transactions.js';
 import type { Abortable, AbortableOrIndex, Page, Results } from './types.js';
 import { changeOf, Watch, WATCH, type WatchOptions } from './watch.js';
@@ -55,7 +56,8 @@ export class Collection<T extends object = Record<string, unknown>> {
   constructor(scope: Scope, { service, collection }: CollectionName) {
     scope.connection.need('collections');
     this.name = nonEmptyText(collection, 'collection');
-    this.#scope = scope;
+    // A collection may be named with or without its service.
+    this.#scope = scope.with({ container: `collection ${collection.slice(collection.lastIndexOf('.') + 1)}` });
     this.#collection = { service, collection };
   }
 
@@ -171,7 +173,7 @@ export class Collection<T extends object = Record<string, unknown>> {
     options: Abortable = {},
   ): Promise<DistinctValue<Stored<T>, Field>[]> {
     const request = { ...this.#collection, field: text(field, 'field'), filterJson: filterJson(filter, 'filter') };
-    const scope = this.#computing(options);
+    const scope = this.#scope.until(options);
     const response = await scope.call(method.distinct, request);
     return response.valuesJson.map((json) => scope.parse(json, response.typedFields));
   }
@@ -179,7 +181,7 @@ export class Collection<T extends object = Record<string, unknown>> {
   /** Runs an aggregation pipeline in the store, at one revision. `R` is the type of its results, and is not checked. */
   aggregate<R = Record<string, unknown>>(pipeline: readonly (Stage | JsonText)[], options: Abortable = {}): Results<R> {
     return resultsOf(() => {
-      const scope = this.#computing(options);
+      const scope = this.#scope.until(options);
       const pipelineJson = `[${listOf(expressionJson)(pipeline, 'pipeline').join(',')}]`;
       return pages(async ({ cursor }) => {
         const response = await scope.call(method.aggregate, { ...this.#collection, pipelineJson, cursor });
@@ -236,8 +238,14 @@ export class Collection<T extends object = Record<string, unknown>> {
   ): Promise<bigint> {
     return this.#scope.write(async () => {
       const { scope, ...rest } = this.#scope.forCall(options, UPDATE_ONE);
-      const content = { id: text(id, 'id'), documentJson: jsonObject(document, 'document') };
-      return (await scope.call(method.replace, { ...this.#collection, ...content, ...rest })).revision;
+      const target = { ...this.#collection, id: text(id, 'id') };
+      let documentJson = jsonObject(document, 'document');
+      if (scope.keepsSpellings && !(document instanceof JsonText)) {
+        const found = await unlessMissing(scope.call(method.getDocument, { ...target, read: LINEARIZABLE }));
+        const stored = found?.document?.json;
+        if (stored) documentJson = keepSpellings(documentJson, stored, scope.parse(stored, found.typedFields));
+      }
+      return (await scope.call(method.replace, { ...target, documentJson, ...rest })).revision;
     });
   }
 
@@ -347,7 +355,8 @@ export class Collection<T extends object = Record<string, unknown>> {
     return new Watch(scope, {
       what: { case: 'documents', value: { ...this.#collection, filterJson: filterJson(filter, 'filter') } },
       prepare: async (signal) => {
-        if (scope.settings.dates !== 'declared') return;
+        const { raw, dates = 'declared' } = scope.settings;
+        if (raw || dates !== 'declared') return;
         typedFields = (await scope.until({ signal }).call(method.find, { ...this.#collection, limit: 0 })).typedFields;
       },
       convert: (change, revision) => {
@@ -357,14 +366,6 @@ export class Collection<T extends object = Record<string, unknown>> {
       },
       ...start,
     });
-  }
-
-  /**
-   * The scope of a call whose results the store computes. No client wrote them, so by default the schema determines which are
-   * dates.
-   */
-  #computing(options: Abortable): Scope {
-    return this.#scope.until(options).with({ dates: this.#scope.settings.dates ?? 'declared' });
   }
 
   async #insert(documentsJson: string[], options: AbortableOrIndex): Promise<string[]> {

@@ -5,10 +5,11 @@
 // "2026\u002D01-31T12:00:00.000000Z". No encoder writes a string that way, so a string that only looks like a date
 // stays a string.
 //
-// The Python client marks a `datetime` with \u002d, in lower case. That becomes a `Date` only on request, so that an
-// application that writes no `Date` can rely on reading strings.
+// The Python client marks a `datetime` with \u002d, in lower case.
 
 import type { TypedField } from './generated/meshstore/v1/broker_pb.js';
+import { hasMembers } from './input.js';
+import { parseExact } from './numbers.js';
 
 const HYPHEN = String.raw`\u002D`;
 /**
@@ -49,7 +50,7 @@ export function parseWithDeclaredDates(json: string, fields: readonly TypedField
 }
 
 function parseMarked(json: string, marked: RegExp): unknown {
-  const value: unknown = JSON.parse(json);
+  const value = parseExact(json);
   // `JSON.parse` does not expose escapes, so the text is parsed a second time with each marked date replaced by null.
   const masked = json.includes('\\u002') ? json.replace(marked, 'null') : json;
   return masked === json ? value : reviveMarked(value, JSON.parse(masked));
@@ -71,8 +72,9 @@ function reviveMarked(value: unknown, masked: unknown): unknown {
   return value;
 }
 
-function hasMembers(value: unknown): value is Record<string, unknown> {
-  return typeof value === 'object' && value !== null;
+/** A string that sorts like the time of a valid timestamp, with all its digits. */
+export function timeKey(date: Date): string {
+  return (JSON.parse(dateJson(date)) as string).slice(0, -1).padEnd('2026-01-31T12:00:00.000000000'.length, '0');
 }
 
 /** A string that is not a valid timestamp is returned unchanged. */

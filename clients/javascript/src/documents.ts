@@ -48,7 +48,7 @@ type Fields<T, V> = Paths & { [Field in keyof T]?: V };
 export type Update<T> =
   | (Partial<T> & Paths)
   | ({ [Name in '$set' | '$setOnInsert' | '$min' | '$max']?: Partial<T> & Paths } & {
-      [Name in '$inc' | '$mul' | '$pop']?: Fields<T, number>;
+      [Name in '$inc' | '$mul' | '$pop']?: Fields<T, number | bigint>;
     } & {
       [Name in '$unset' | '$rename' | '$currentDate' | '$push' | '$addToSet' | '$pull' | '$pullAll']?: Fields<
         T,

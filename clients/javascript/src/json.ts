@@ -3,6 +3,7 @@
 import { dateJson, isDate } from './dates.js';
 import { invalid } from './errors.js';
 import { isPlainObject, kindOf, text, type Check } from './input.js';
+import { isPlainNumber, numberJson } from './numbers.js';
 
 /** The maximum nesting depth that a store accepts. */
 const MAX_DEPTH = 64;
@@ -10,7 +11,7 @@ const MAX_DEPTH = 64;
 const BRAND = Symbol.for('meshstore.JsonText');
 
 /**
- * A JSON text that is stored and read byte for byte, for example because it has numbers beyond 2^53. It can stand for a whole
+ * A JSON text that is stored and read byte for byte, for example because it has decimals that a `number` would round. It can stand for a whole
  * value, for metadata or for a document. With the option `raw`, reads return these.
  */
 export class JsonText {
@@ -85,7 +86,8 @@ function encode(value: unknown, argument: string, notation: Notation): string {
 }
 
 function findViolation(value: unknown, notation: Notation, walk: Walk): Violation | undefined {
-  if (value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value)) return;
+  if (value === null || typeof value === 'string' || typeof value === 'boolean') return;
+  if (typeof value === 'number' && isPlainNumber(value)) return;
   if (!Array.isArray(value) && !isPlainObject(value)) {
     walk.isPlain = false;
     const rule = brokenRule(value, notation);
@@ -107,8 +109,9 @@ function findViolation(value: unknown, notation: Notation, walk: Walk): Violatio
   return undefined;
 }
 
-/** Why a value that is not JSON cannot be written; `undefined` if it can. */
+/** Why a value that `JSON.stringify` does not handle cannot be written; `undefined` if it can. */
 function brokenRule(value: unknown, notation: Notation): string | undefined {
+  if (typeof value === 'bigint' || Number.isFinite(value)) return undefined;
   if (isDate(value)) {
     const year = value.getUTCFullYear();
     return year >= 1 && year <= 9999 ? undefined : 'must be a valid Date in the years 1 to 9999';
@@ -124,6 +127,7 @@ function brokenRule(value: unknown, notation: Notation): string | undefined {
 
 /** Writes a value that has no violation. */
 function stringify(value: unknown, notation: Notation): string {
+  if (typeof value === 'number' || typeof value === 'bigint') return numberJson(value);
   if (typeof value !== 'object' || value === null) return JSON.stringify(value);
   if (Array.isArray(value)) return `[${value.map((item) => stringify(item, notation)).join(',')}]`;
   if (isDate(value)) return notation === 'query' ? `{"$date":${dateJson(value)}}` : dateJson(value);
@@ -152,6 +156,5 @@ function pathSegment(key: string | number): string {
 
 function adviceFor(value: unknown): string {
   if (value === undefined) return 'leave it out, or use null';
-  if (typeof value === 'bigint') return 'store it as a string, or the whole value as a JsonText';
   return 'convert it to plain objects, arrays, strings, finite numbers, booleans, dates or null';
 }

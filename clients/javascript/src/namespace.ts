@@ -1,14 +1,19 @@
 // The key-value API of one namespace, typed, and with errors as exceptions.
 
-import { expected, invalid, unlessMissing } from './errors.js';
-import { Storage as Service, type StorageQueryResponse } from './generated/meshstore/v1/storage_pb.js';
+import { expected, invalid, InvalidArgument, unlessMissing } from './errors.js';
+import {
+  Storage as Service,
+  type StorageQueryResponse,
+  type StorageValue,
+} from './generated/meshstore/v1/storage_pb.js';
 import { NamespaceChange_Kind, type WatchChange } from './generated/meshstore/v1/watch_pb.js';
 import { flag, listOf, members, nonEmptyText, positive, signal, text, uint64 } from './input.js';
-import { jsonObject, type JsonText } from './json.js';
+import { jsonObject, JsonText } from './json.js';
 import { allPages, type PageRequest } from './pages.js';
 import * as requests from './requests.js';
 import * as results from './results.js';
 import type { Scope } from './scope.js';
+import { keepSpellings } from './spellings.js';
 import type * as t from './types.js';
 import { changeOf, Watch, WATCH, type Change, type WatchOptions } from './watch.js';
 
@@ -36,7 +41,7 @@ export class Namespace<T = unknown> {
   /** @internal */
   constructor(scope: Scope, namespace: string) {
     this.name = nonEmptyText(namespace, 'namespace');
-    this.#scope = scope;
+    this.#scope = scope.with({ container: `namespace ${namespace}` });
   }
 
   /** Reads a value. Throws `NotFound` if there is none. */
@@ -63,6 +68,7 @@ export class Namespace<T = unknown> {
       const { scope, metadata: metadataJson, ...rules } = this.#scope.forCall(options, SET);
       const set = { key: text(key, 'key'), value: requests.value(value, 'value'), metadataJson, ...rules };
       if (set.lease) this.#scope.connection.need('locks');
+      if (scope.keepsSpellings) await this.#keepSpelling(scope, set, value);
       return results.saved(await scope.call(method.set, { namespace: this.name, set }), scope);
     });
   }
@@ -80,11 +86,11 @@ export class Namespace<T = unknown> {
   }
 
   /** Adds to a number, atomically and in decimal, and returns the sum. A missing value counts as 0; another type is `Refused`. */
-  increment(
+  increment<By extends number | bigint | JsonText = number>(
     key: string,
-    by: number | JsonText = 1,
+    by: By = 1 as By,
     options: t.IncrementOptions = {},
-  ): Promise<T extends JsonText ? JsonText : number> {
+  ): Promise<T extends JsonText ? JsonText : t.Sum<By>> {
     return this.#scope.write(async () => {
       const { scope, ttlMs } = this.#scope.forCall(options, { ttlMs: positive });
       const request = { ...this.#keyRequest(key), byJson: requests.amount(by, 'by'), ttlMs };
@@ -140,6 +146,9 @@ export class Namespace<T = unknown> {
         set.overwrite ??= overwrite;
         if (!set.ttlMs && !set.lease) Object.assign(set, { ttlMs, lease });
         if (set.lease) this.#scope.connection.need('locks');
+      }
+      if (scope.keepsSpellings) {
+        await Promise.all(sets.map((set, index) => this.#keepSpelling(scope, set, entries[index]?.value)));
       }
       const response = await scope.call(method.setMany, { namespace: this.name, sets, perKey });
       return response.results.map(({ key, version, error }) => ({
@@ -315,6 +324,20 @@ export class Namespace<T = unknown> {
       convert: (change, revision) => this.#change(change, revision),
       ...start,
     });
+  }
+
+  /** Changes `set` so that what is unchanged in its value keeps its stored text. `given` is the caller's value. */
+  async #keepSpelling(scope: Scope, set: { key: string; value?: StorageValue }, given: unknown): Promise<void> {
+    const replacement = set.value?.value;
+    if (replacement?.case !== 'json' || given instanceof JsonText) return;
+    const read = scope.call(method.get, { namespace: this.name, key: set.key, read: requests.LINEARIZABLE });
+    // The write reports an invalid key itself, which matters with `perKey`.
+    const found = await unlessMissing(read).catch((error: unknown) => {
+      if (!(error instanceof InvalidArgument)) throw error;
+    });
+    const stored = found?.entry?.value?.value;
+    if (stored?.case !== 'json') return;
+    replacement.value = keepSpellings(replacement.value, stored.value, scope.parse(stored.value));
   }
 
   #keyRequest(key: string): { namespace: string; key: string } {

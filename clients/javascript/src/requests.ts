@@ -112,7 +112,7 @@ export const sort: Check<v1.SortField[]> = (given, argument) => {
 };
 
 export const amount: Check<string> = (given, argument) => {
-  if (typeof given === 'number' || given instanceof JsonText) return json(given, argument);
+  if (typeof given === 'number' || typeof given === 'bigint' || given instanceof JsonText) return json(given, argument);
   throw invalid(argument, `must be a number, not ${kindOf(given)}`);
 };
 

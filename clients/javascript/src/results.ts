@@ -6,6 +6,7 @@ import type { TypedField } from './generated/meshstore/v1/broker_pb.js';
 import type { ReadHeader, Version as WireVersion } from './generated/meshstore/v1/common_pb.js';
 import type * as v1 from './generated/meshstore/v1/storage_pb.js';
 import { JsonText } from './json.js';
+import { parseExact } from './numbers.js';
 import type { Scope } from './scope.js';
 import type {
   Entry,
@@ -26,8 +27,8 @@ export type Parse = <T>(json: string, typedFields?: readonly TypedField[]) => T;
 export function parser({ raw, dates }: ScopeOptions): Parse {
   return <T>(json: string, typedFields: readonly TypedField[] = []): T => {
     if (raw) return new JsonText(json) as T;
-    if (dates === 'none') return JSON.parse(json) as T;
-    return (dates === 'declared' ? parseWithDeclaredDates(json, typedFields) : parseWithDates(json)) as T;
+    if (dates === 'none') return parseExact(json) as T;
+    return (dates === 'written' ? parseWithDates(json) : parseWithDeclaredDates(json, typedFields)) as T;
   };
 }
 

@@ -9,6 +9,7 @@ import type { Options } from './options.js';
 import { parser, type Parse } from './results.js';
 import { serializable } from './serializable.js';
 import type { Snapshot } from './snapshot.js';
+import { hasForeignSpelling } from './spellings.js';
 import type { Abortable, AbortableOrIndex, Dates, ScopeOptions } from './types.js';
 import type { Signals } from './waiting.js';
 
@@ -18,7 +19,11 @@ const dates = oneOf<Dates>({ written: 'written', declared: 'declared', none: 'no
 
 type Settings = CallContext &
   Pick<ScopeOptions, 'raw' | 'dates'> &
-  Pick<Options, 'plainResults'> & { snapshot?: Snapshot };
+  Pick<Options, 'plainResults'> & {
+    snapshot?: Snapshot;
+    /** Identifies the namespace or the collection whose values are parsed. */
+    container?: string;
+  };
 
 export class Scope {
   readonly connection: Connection;
@@ -28,7 +33,20 @@ export class Scope {
   constructor(connection: Connection, settings: Settings = {}) {
     this.connection = connection;
     this.settings = settings;
-    this.parse = parser(settings);
+    const parse = parser(settings);
+    this.parse = (json, typedFields) => {
+      const { container, raw } = settings;
+      if (container && !raw && !this.keepsSpellings && hasForeignSpelling(json, typedFields)) {
+        connection.foreignSpellings.add(container);
+      }
+      return parse(json, typedFields);
+    };
+  }
+
+  /** Whether a write must read the value that it replaces, for `keepSpellings`. */
+  get keepsSpellings(): boolean {
+    const { container, raw } = this.settings;
+    return container !== undefined && !raw && this.connection.foreignSpellings.has(container);
   }
 
   get pageLimit(): number {

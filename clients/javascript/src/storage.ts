@@ -185,11 +185,11 @@ export class Storage {
   }
 
   /** Adds to a number, atomically. `data` is the sum. A missing value counts as 0. */
-  increment(
+  increment<By extends number | bigint | JsonText = number>(
     key: string,
-    by: number | JsonText = 1,
+    by: By = 1 as By,
     options: CallOptions & t.IncrementOptions = {},
-  ): Promise<Answer<{ data: number }>> {
+  ): Promise<Answer<{ data: t.Sum<By> }>> {
     return this.#write(options, async (values, rest) => ({ data: await values.increment(key, by, rest) }));
   }
 

@@ -79,8 +79,8 @@ export interface Results<T> extends AsyncGenerator<T, void> {
 }
 
 /**
- * Which values are read as a `Date`. `written`: those written as a `Date`. `declared`: also those that a schema or the
- * Python client marks as `datetime`. `none`: no values.
+ * Which values are read as a `Date`. `declared`: those that were written as a `Date` or a Python `datetime`, and the
+ * `datetime` fields of a schema. `written`: only those written as a `Date`. `none`: no values.
  */
 export type Dates = 'written' | 'declared' | 'none';
 
@@ -89,7 +89,7 @@ export interface ScopeOptions extends Abortable {
   transactionId?: string | undefined;
   /** Returns JSON values and metadata as `JsonText`, instead of parsing them. */
   raw?: boolean;
-  /** Default: `written`. */
+  /** Default: `declared`. */
   dates?: Dates;
 }
 
@@ -122,6 +122,9 @@ export interface ValueOptions {
   /** The value is deleted when this lease ends. Only on a cluster. */
   lease?: Lease | bigint;
 }
+
+/** The result of an increment by a `By`. An integer beyond 2^53 is a `bigint`. */
+export type Sum<By> = By extends bigint ? number | bigint : number;
 
 export interface IncrementOptions extends Abortable {
   /** The time to live of the value if this call creates it. Later increments do not prolong it. */

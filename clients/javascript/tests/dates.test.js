@@ -19,15 +19,15 @@ function suite(store, backend) {
     }
   });
 
-  test('a datetime of Python is a string by default, and a Date finds it', async () => {
-    const values = store().namespace('shared');
+  test('a datetime of Python is a string on request, and a Date finds it', async () => {
+    const values = store().namespace('shared', { dates: 'written' });
     await values.set('k', new JsonText(String.raw`{"at":"2026\u002d01-31T12:00:00.250000Z"}`));
     expect(await values.get('k')).toEqual({ at: '2026-01-31T12:00:00.250000Z' });
     expect(await values.count({ field: 'at', operator: 'eq', value: noon })).toBe(1);
   });
 
-  test('on request a datetime of Python is a Date, which keeps its microseconds until it is changed', async () => {
-    const values = store().namespace('python', { dates: 'declared' });
+  test('a datetime of Python is a Date, which keeps its microseconds until it is changed', async () => {
+    const values = store().namespace('python');
     const raw = store().namespace('python', { raw: true });
     const precise = String.raw`"2026\u002d01-31T12:00:00.250007Z"`;
     await raw.set(
@@ -70,7 +70,7 @@ function suite(store, backend) {
     expect(await upserts.get(_id)).toEqual({ _id, day: noon, n: 1 });
   });
 
-  test('strings in a datetime field become dates only on request, or where the store computes', async () => {
+  test('a datetime field is a Date in every result', async () => {
     const events = store().collection('events');
     const fields = {
       at: { type: 'datetime' },
@@ -80,15 +80,10 @@ function suite(store, backend) {
     await events.declare({ schema: { fields } });
     const written = { _id: 'a', at: '2026-01-31T13:00:00.25+01:00', edit: { at: NOON }, day: '2026-01-31', note: NOON };
     await events.insert(written);
-    expect(await events.findOne({ at: noon })).toEqual(written);
+    expect(await store().collection('events', { dates: 'written' }).findOne({ at: noon })).toEqual(written);
 
-    const declared = store().collection('events', { dates: 'declared' });
-    const reads = [
-      await declared.get('a'),
-      await declared.findOne({}),
-      await declared.findAndUpdate({}, { note: NOON }),
-    ];
-    if (backend === 'native') reads.push((await take(declared.watch({}, { current: true }), 1))[0].value);
+    const reads = [await events.get('a'), await events.findOne({}), await events.findAndUpdate({}, { note: NOON })];
+    if (backend === 'native') reads.push((await take(events.watch({}, { current: true }), 1))[0].value);
     for (const read of reads) expect(read).toEqual({ ...written, at: noon, edit: { at: noon } });
 
     expect(await events.distinct('at', {})).toEqual([noon]);

@@ -24,7 +24,6 @@ test.each(
     [Object.assign([1], { length: 2 }), 'value[1]: is undefined'],
     [{ 'a b': [NaN] }, 'value["a b"][0]: is NaN'],
     [-Infinity, 'value: is -Infinity'],
-    [{ n: 1n }, 'value.n: is a bigint'],
     [{ at: new Date('soon') }, 'value.at: must be a valid Date'],
     [new Date(8e15), 'in the years 1 to 9999'],
     [{ pattern: /a/ }, 'value.pattern: is an instance of RegExp'],

@@ -48,6 +48,15 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
     }
   }
 
+  test('what a handler returns is the reply', async () => {
+    const { caller, server } = await pair();
+    const results = { text: '4.20', bytes: new Uint8Array([52]), nothing: undefined, object: { price: 4 } };
+    start(server, async ({ message }) => results[textOf(message)]);
+    const reply = async (kind) => textOf(await caller.request(server.name, kind, PATIENT));
+    expect([await reply('text'), await reply('bytes'), await reply('nothing')]).toEqual(['4.20', '4', '']);
+    await expect(reply('object')).rejects.toThrow("handler's result: must be a Uint8Array or a string");
+  });
+
   test('each request gets its own reply, and nothing is left', async () => {
     const { caller, server } = await pair();
     const handler = (delivery) => {
@@ -70,7 +79,7 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
   test('a handler that returns gives an empty reply, and one that fails its error, without a retry', async () => {
     const { caller, server } = await pair();
     const actions = {
-      returns: () => 'ignored',
+      returns: () => undefined,
       fails: () => Promise.reject(new Error('no such\norder')),
       hasty: (delivery) => void delivery.reply('not awaited'),
     };

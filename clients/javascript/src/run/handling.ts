@@ -1,7 +1,7 @@
 // Handles one message: runs the handler, keeps the claim alive meanwhile, and settles the message accordingly.
 
 import { isFull, isRetryable, unlessMissing } from '../errors.js';
-import { kindOf } from '../input.js';
+import { bytes, kindOf } from '../input.js';
 import type { Delivery } from '../mailbox.js';
 import { ERROR_HEADER } from '../request-reply.js';
 import { abortable, sleep, type Signals } from '../waiting.js';
@@ -97,7 +97,17 @@ export class Handling {
     await Promise.resolve();
     signal.throwIfAborted();
     const notice = noticeOf(this.#delivery);
-    return notice ? settings.onUndeliverable(notice) : handler(this.#delivery, { signal });
+    if (notice) return settings.onUndeliverable(notice);
+    const result = await handler(this.#delivery, { signal });
+    signal.throwIfAborted();
+    return this.#replyWith(result);
+  }
+
+  /** Sends what the handler of a request has returned as the reply, unless the handler has settled the request. */
+  async #replyWith(result: unknown): Promise<void> {
+    const delivery = this.#delivery;
+    if (result === undefined || result === null || !delivery.isRequest || (await delivery.isSettled())) return;
+    await delivery.reply(bytes(result, "the handler's result"));
   }
 
   /** Settles the message, retrying through an outage, during which the claim does not expire. */

@@ -10,7 +10,10 @@ import type { RunStatus } from './status.js';
 /** The longest delay of a message that the store accepts. */
 const LONGEST_DELAY_MS = 30 * 86_400_000;
 
-/** Handles one message. It fails by throwing. What it returns is awaited, and otherwise ignored. */
+/**
+ * Handles one message. It fails by throwing. What it returns is awaited. For a request that it has not settled, the
+ * result is the reply, and must be a string, a `Uint8Array`, or nothing.
+ */
 export type Handler = (delivery: Delivery, context: HandlerContext) => unknown;
 
 export interface HandlerContext {

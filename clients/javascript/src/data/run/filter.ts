@@ -1,6 +1,7 @@
 // Translates predicates into the store's filters. Unlike in SQL, a negated filter matches null, so each negation
 // excludes null explicitly.
 
+import { toDate } from '../../dates.js';
 import { is } from '../kind.js';
 import { belongsTo } from '../query/expression.js';
 import { conjunctsOf, expressionsOf, type Predicate, type Test } from '../query/predicate.js';
@@ -85,7 +86,9 @@ function testFilter(test: Test, { name, type }: Column): Filter {
     // An index can serve the prefix.
     return { [name]: test.prefix ? { $startsWith: test.prefix, ...pattern } : pattern };
   }
-  const values = test.values.map((value) => toExtendedJson(type, value));
+  // A schema cannot declare the elements of an array as times, so the filter says that they are.
+  const holdsTimes = type.element?.rules.type === 'datetime';
+  const values = test.values.map((value) => (holdsTimes ? toDate(String(value)) : toExtendedJson(type, value)));
   if (test.test === 'arrayContains') return { [name]: values.length > 0 ? { $all: values } : { $ne: null } };
   if (test.test === 'arrayContained') return { [name]: { $ne: null, $not: { $elemMatch: { $nin: values } } } };
   return isAmong(name, values);

@@ -70,10 +70,10 @@ export async function* groupedByStore(
     return;
   }
   for await (const member of rows.aggregate([{ $match: filter }, { $group: groupStage(grouping) }])) {
-    const row = new Map(keys.map(({ label, type }, at) => [label, member(`key${at}`, type.isExact)]));
+    const row = new Map(keys.map(({ label, type }, at) => [label, member(`key${at}`, type)]));
     const inputs = aggregates.map(({ name, type }, at) => {
       if (name === 'count') return true;
-      return member(`any${at}`) === null ? null : member(`input${at}`, type.isExact);
+      return member(`any${at}`) === null ? null : member(`input${at}`, type);
     });
     yield { row, size: Number(member('size')), inputs };
   }

@@ -2,9 +2,11 @@
 
 import type { Collection } from '../../collection.js';
 import type { JsonText } from '../../json.js';
+import { parseExact } from '../../numbers.js';
 import { idLabel, type Row } from '../query/expression.js';
 import type { Column } from '../schema/column.js';
-import { toExtendedJson, type Value } from '../schema/data-type.js';
+import { toExtendedJson, type DataType, type Value } from '../schema/data-type.js';
+import { ANY_JSON } from '../schema/data-types.js';
 import type { TableDefinition } from '../schema/table.js';
 import { chunks, keyChunks, MAX_ITEMS } from './chunks.js';
 import type { Filter } from './filter.js';
@@ -27,8 +29,8 @@ export interface Search {
   limit?: number;
 }
 
-/** Reads a member of a document. With `isExact`, numbers are returned as strings, with all their digits. */
-export type Members = (name: string, isExact?: boolean) => Value | null;
+/** Reads a member of a document. The numbers of an exact type are returned as strings, with all their digits. */
+export type Members = (name: string, type?: DataType) => Value | null;
 
 export class TableRows {
   readonly #table: TableDefinition;
@@ -95,7 +97,7 @@ export class TableRows {
 
   #rowOf(document: unknown, columns: readonly Column[]): Row {
     const member = membersOf(document);
-    const row = new Map(columns.map(({ label, name, type }) => [label, member(name, type.isExact)]));
+    const row = new Map(columns.map(({ label, name, type }) => [label, member(name, type)]));
     return row.set(idLabel(this.#table), member('_id'));
   }
 }
@@ -116,9 +118,11 @@ function membersOf(document: unknown): Members {
   const { text } = document as JsonText;
   const plain = JSON.parse(text) as Record<string, Value | null>;
   let exact: typeof plain | undefined;
-  return (name, isExact) => {
+  let withBigints: typeof plain | undefined;
+  return (name, type) => {
     if (!Object.hasOwn(plain, name)) return null;
-    if (!isExact) return plain[name] ?? null;
+    if (type === ANY_JSON) return (withBigints ??= parseExact(text) as typeof plain)[name] ?? null;
+    if (!type?.isExact) return plain[name] ?? null;
     // In Node.js 20, `JSON.parse` does not expose the source text of a number, so numbers are quoted first.
     exact ??= JSON.parse(text.replace(STRING_OR_NUMBER, (token, string) => string ?? `"${token}"`)) as typeof plain;
     return exact[name] ?? null;

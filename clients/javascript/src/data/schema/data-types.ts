@@ -4,8 +4,9 @@ import Big from 'big.js';
 
 import { isDate, toDate } from '../../dates.js';
 import { invalid } from '../../errors.js';
-import { between, flag, kindOf, listOf, text, type Check } from '../../input.js';
+import { between, flag, hasMembers, kindOf, listOf, text, type Check } from '../../input.js';
 import { json, JsonText } from '../../json.js';
+import { parseExact } from '../../numbers.js';
 import { decode, type DataType, type Value } from './data-type.js';
 
 const UUID_FORM = /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/;
@@ -49,9 +50,18 @@ export const ANY_JSON: DataType = {
     const written = json(value, argument);
     const name = EXTENDED_JSON.exec(written)?.[1];
     if (name) throw invalid(argument, `must not have a member ${name}, which the store would read as Extended JSON`);
-    return JSON.parse(value instanceof JsonText ? written : JSON.stringify(value)) as Value;
+    return (value instanceof JsonText ? parseExact(written) : withDatesAsText(value)) as Value;
   },
 };
+
+/** A copy of valid JSON data, in which each date is a string, as `JSON.stringify` writes it. */
+function withDatesAsText(value: unknown): unknown {
+  if (isDate(value)) return value.toJSON();
+  if (Array.isArray(value)) return value.map(withDatesAsText);
+  if (!hasMembers(value)) return value;
+  const defined = Object.entries(value).filter(([, member]) => member !== undefined);
+  return Object.fromEntries(defined.map(([name, member]) => [name, withDatesAsText(member)]));
+}
 
 export const SAFE_INTEGER = integerType(Number.MIN_SAFE_INTEGER, Number.MAX_SAFE_INTEGER);
 

@@ -1,5 +1,6 @@
-// Filters and sorts, with the same semantics as on a node. One difference: numbers are compared as JavaScript numbers.
+// Filters and sorts, with the same semantics as on a node. One difference: fractions are compared as JavaScript numbers.
 
+import { parseWithDeclaredDates } from '../../../dates.js';
 import { expected, invalid, refused } from '../../../errors.js';
 import {
   FilterOperator as Operator,
@@ -8,8 +9,10 @@ import {
   type SortField,
   type StorageEntry,
 } from '../../../generated/meshstore/v1/storage_pb.js';
-import { isPlainObject } from '../../../input.js';
+import { hasMembers, isPlainObject } from '../../../input.js';
+import { parseExact } from '../../../numbers.js';
 import { compareTexts } from '../records/layout.js';
+import { dateOperand, type DateOperand } from './date-operand.js';
 import { splitEscaped } from './rules.js';
 import { parseJson } from './texts.js';
 
@@ -36,8 +39,8 @@ type Predicate<T> = (subject: T) => boolean;
 
 export function rowOf(entry: StorageEntry): Row {
   const { value } = expected(entry.value);
-  const $metadata: unknown = JSON.parse(entry.metadata?.attributesJson ?? '{}');
-  return { entry, $key: entry.key, $value: value.case === 'json' ? JSON.parse(value.value) : undefined, $metadata };
+  const $metadata = parseExact(entry.metadata?.attributesJson ?? '{}');
+  return { entry, $key: entry.key, $value: value.case === 'json' ? parseExact(value.value) : undefined, $metadata };
 }
 
 /** Validates a filter, and returns its predicate. Without a filter everything matches. */
@@ -103,15 +106,20 @@ function memberOf(value: unknown, step: string): unknown {
 }
 
 function conditionOf({ operator, valueJson }: FieldCondition, argument: string): Predicate<unknown> {
-  const operand = parseJson(argument, valueJson);
+  parseJson(argument, valueJson);
+  const operand = parseExact(valueJson);
+  const withDates = parseWithDeclaredDates(valueJson, []);
+  const date = dateOperand(withDates, argument);
   switch (operator) {
     case Operator.EQ:
     case Operator.NE:
-      return (value) => equal(value, operand) === (operator === Operator.EQ);
+      return (value) => matches(value, operand, date) === (operator === Operator.EQ);
     case Operator.IN:
-    case Operator.NIN:
+    case Operator.NIN: {
       if (!Array.isArray(operand)) throw invalid(argument, 'must be a list');
-      return (value) => operand.some((item) => equal(value, item)) === (operator === Operator.IN);
+      const dates = (withDates as unknown[]).map((item) => dateOperand(item, argument));
+      return (value) => operand.some((item, at) => matches(value, item, dates[at])) === (operator === Operator.IN);
+    }
     case Operator.STARTS_WITH:
     case Operator.ENDS_WITH: {
       if (typeof operand !== 'string') throw invalid(argument, 'must be a string');
@@ -119,26 +127,33 @@ function conditionOf({ operator, valueJson }: FieldCondition, argument: string):
       return (value) => typeof value === 'string' && value[method](operand);
     }
     case Operator.CONTAINS:
-      if (typeof operand === 'object' && operand !== null) throw invalid(argument, 'must not be a list or an object');
+      if (!date && hasMembers(operand)) throw invalid(argument, 'must not be a list or an object');
       return (value) =>
         Array.isArray(value)
-          ? value.includes(operand)
-          : typeof value === 'string' && typeof operand === 'string' && value.includes(operand);
+          ? value.some((item) => matches(item, operand, date))
+          : !date && typeof value === 'string' && typeof operand === 'string' && value.includes(operand);
     default: {
-      if (typeof operand === 'object') throw invalid(argument, 'must be a number, a string, true or false');
+      if (!date && typeof operand === 'object') throw invalid(argument, 'must be a number, a string, true or false');
       const sign = operator === Operator.GT || operator === Operator.GTE ? 1 : -1;
       const orEqual = operator === Operator.GTE || operator === Operator.LTE;
-      return (value) =>
-        typeof value === typeof operand && (sign * compare(value, operand) > 0 || (orEqual && value === operand));
+      const orderOf = date ?? ((value) => (rankOf(value) === rankOf(operand) ? compare(value, operand) : undefined));
+      return (value) => {
+        const order = orderOf(value);
+        return order !== undefined && (sign * order > 0 || (orEqual && order === 0));
+      };
     }
   }
+}
+
+function matches(value: unknown, operand: unknown, date: DateOperand | undefined): boolean {
+  return date ? date(value) === 0 : equal(value, operand);
 }
 
 function equal(left: unknown, right: unknown): boolean {
   if (Array.isArray(left) && Array.isArray(right)) {
     return left.length === right.length && left.every((item, index) => equal(item, right[index]));
   }
-  if (!isPlainObject(left) || !isPlainObject(right)) return left === right;
+  if (!isPlainObject(left) || !isPlainObject(right)) return !hasMembers(left) && compare(left, right) === 0;
   const names = Object.keys(left);
   return names.length === Object.keys(right).length && names.every((name) => equal(left[name], memberOf(right, name)));
 }
@@ -147,10 +162,14 @@ function equal(left: unknown, right: unknown): boolean {
 function compare(left: unknown, right: unknown): number {
   if (rankOf(left) !== rankOf(right)) return rankOf(left) - rankOf(right);
   if (typeof left === 'string' && typeof right === 'string') return compareTexts(left, right);
-  return typeof left === 'object' || left === right ? 0 : Number(left) - Number(right);
+  if (typeof left === 'object') return 0;
+  // These operators compare a `bigint` with a `number` exactly.
+  const [one, other] = [left, right] as [number, number];
+  return Number(one > other) - Number(one < other);
 }
 
 function rankOf(value: unknown): number {
   const type = value === null ? 'null' : Array.isArray(value) ? 'list' : typeof value;
+  if (type === 'bigint') return rankOf(0);
   return ['null', 'boolean', 'number', 'string', 'list', 'object'].indexOf(type);
 }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use clap::{ArgMatches, Args, Subcommand, parser::ValueSource};
-use meshstore_api::model::{millis, principal::LOGIN_TOKEN_PREFIX, text_file};
+use meshstore_api::model::{millis, principal::LOGIN_TOKEN_PREFIX, settings_file, text_file};
 use meshstore_client::{
     Builder, Client, CredentialSource, Fence, ReadMode, Tls,
     connection_string::{
@@ -178,7 +178,8 @@ pub(crate) fn file(flag: &str, path: &Path) -> Result<Vec<u8>, Failure> {
     if let Some(content) = cache.get(path) {
         return Ok(content.clone());
     }
-    let content = std::fs::read(path)
+    let content = std::fs::File::open(path)
+        .and_then(settings_file::read)
         .map_err(|error| Failure::usage(format!("{flag}: cannot read {}: {error}", path.display())))?;
     cache.insert(path.into(), content.clone());
     Ok(content)

@@ -2,6 +2,7 @@
 
 use std::{error::Error, fs, time::Duration};
 
+use meshstore_api::model::settings_file;
 use opentelemetry_otlp::{Protocol, SpanExporter, WithExportConfig, WithHttpConfig, WithTonicConfig};
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use tokio::runtime::Runtime;
@@ -140,7 +141,9 @@ fn identity(variables: &Variables) -> Result<Option<ClientIdentity>, String> {
 fn pem(variables: &Variables, setting: &str) -> Result<Option<Vec<u8>>, String> {
     let name = variables.exporter_variable(setting);
     let Some(path) = variables.get(&name) else { return Ok(None) };
-    let content = fs::read(path).map_err(|error| format!("cannot read {path}, which {name} names: {error}"))?;
+    let content = fs::File::open(path)
+        .and_then(settings_file::read)
+        .map_err(|error| format!("cannot read {path}, which {name} names: {error}"))?;
     if !String::from_utf8_lossy(&content).contains("-----BEGIN ") {
         return Err(format!("{path}, which {name} names, is not in the PEM format"));
     }

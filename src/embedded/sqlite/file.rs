@@ -95,8 +95,11 @@ pub(super) fn open(environment: &Environment, path: &Path) -> Result<Database, F
         let reason = "is open already, in this or another process; only one store can use a file at a time";
         return Err(Fault::new(format!("{} {reason}", path.display())));
     }
-    let mode = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE;
-    let connection = connect(path, mode)?;
+    // SQLite would create a file that all users can read. It gives its write-ahead log the mode of this one.
+    if !disk.exists(path).map_err(|error| Fault::io("cannot open", path, &error))? {
+        disk.open(path, OpenMode::Create).map_err(|error| Fault::io("cannot create", path, &error))?;
+    }
+    let connection = connect(path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
     let to_fault = |action: &'static str| move |error| fault(action, path, &error);
     if is_new(&connection, path)? {
         create(&connection).map_err(to_fault("create a store in"))?;

@@ -35,7 +35,7 @@ pub use etcd::Etcd;
 pub use identities::{ClaimRule, JwtIssuer, KeySource, RequiredClaim, TrustDomain};
 pub use mapping::Mapping;
 pub use memory::{MemoryShares, MemorySizing};
-use meshstore_api::model::{audit::Rules, text_file};
+use meshstore_api::model::{audit::Rules, settings_file, text_file};
 pub use tls::Tls;
 
 /// The default log filter. openraft warns of every heartbeat to a node that is down; the status already reports that.
@@ -322,7 +322,8 @@ fn read_text(path: &Path) -> Result<String, Invalid> {
     let unreadable = |reason: &dyn fmt::Display| {
         Invalid::without_location(format!("cannot read the configuration {}: {reason}", path.display()))
     };
-    text_file::text(std::fs::read(path).map_err(|error| unreadable(&error))?).map_err(|reason| unreadable(&reason))
+    let bytes = std::fs::File::open(path).and_then(settings_file::read).map_err(|error| unreadable(&error))?;
+    text_file::text(bytes).map_err(|reason| unreadable(&reason))
 }
 
 /// Selects the node that this process runs: one listed in the file, or one whose addresses are given by flags.

@@ -6,7 +6,7 @@ pub mod reserve;
 
 use std::{
     fs, io,
-    os::unix::fs::{DirBuilderExt, FileExt, MetadataExt},
+    os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt},
     path::Path,
 };
 
@@ -123,6 +123,9 @@ pub fn create_dir_durably(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     parents.try_for_each(|path| disk.sync_dir(if path.as_os_str().is_empty() { Path::new(".") } else { path }))
 }
 
+/// The mode of a file that holds users' data: only its owner may read it.
+pub const PRIVATE_FILE: u32 = 0o600;
+
 /// The real disk.
 pub struct RealDisk;
 
@@ -134,7 +137,7 @@ impl Disk for RealDisk {
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
         let mut options = fs::OpenOptions::new();
-        options.read(true);
+        options.read(true).mode(PRIVATE_FILE);
         match mode {
             OpenMode::Read => {}
             OpenMode::Write => {
@@ -182,7 +185,8 @@ impl Disk for RealDisk {
     }
 
     fn allocate(&self, path: &Path, bytes: u64) -> io::Result<()> {
-        let file = fs::File::options().read(true).write(true).create(true).truncate(false).open(path)?;
+        let file =
+            fs::File::options().read(true).write(true).create(true).truncate(false).mode(PRIVATE_FILE).open(path)?;
         let before = file.metadata()?.len();
         if bytes <= before {
             file.set_len(bytes)?;

@@ -4,6 +4,7 @@ pub mod file_kind;
 pub mod json;
 mod json_errors;
 pub mod lookalike;
+pub mod settings_file;
 pub mod stored_json;
 pub mod text;
 pub mod text_file;

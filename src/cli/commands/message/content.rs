@@ -2,7 +2,7 @@
 
 use std::{
     io::{IsTerminal, Write},
-    path::{Path, PathBuf},
+    path::Path,
     sync::Arc,
 };
 
@@ -12,7 +12,10 @@ use meshstore_client::{LargeMessage, Message, Messages, Stored, Written};
 
 use crate::{
     failure::Failure,
-    output::{self, Output},
+    output::{
+        self, Output,
+        atomic_file::{AtomicFile, file_error},
+    },
 };
 
 /// Stores a message, in chunks if it exceeds the value size limit.
@@ -35,30 +38,20 @@ pub(super) async fn write_out(mut message: LargeMessage, out: &Output) -> Result
     Ok(())
 }
 
-/// Writes the content to a file, which appears only when it is complete and checked. Returns the message without its
+/// Writes the content to a new file, which appears only when it is complete and checked. Returns the message without its
 /// content.
 pub(super) async fn save(mut message: LargeMessage, path: &Path) -> Result<Stored<Message>, Failure> {
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(".part");
-    let temporary = PathBuf::from(temporary);
-    let write_error =
-        |path: &Path, error: std::io::Error| Failure::usage(format!("cannot write {}: {error}", path.display()));
-    let mut file = std::fs::File::create(&temporary).map_err(|error| write_error(&temporary, error))?;
+    let mut file = AtomicFile::create(path, "--output")?;
     let bar = bar(message.size());
     let copied = async {
         while let Some(chunk) = message.next().await? {
-            file.write_all(&chunk).map_err(|error| write_error(&temporary, error))?;
+            file.write_all(&chunk).map_err(|error| file_error(&error, path))?;
             bar.inc(chunk.len() as u64);
         }
-        file.sync_all().map_err(|error| write_error(&temporary, error))?;
-        std::fs::rename(&temporary, path).map_err(|error| write_error(path, error))
+        file.commit(|_| Ok(()))
     };
     let copied: Result<(), Failure> = copied.await;
     bar.finish_and_clear();
-    if copied.is_err() {
-        // Report the original failure, not that of the cleanup.
-        let _ = std::fs::remove_file(&temporary);
-    }
     copied?;
     let mut stored = message.message().clone();
     stored.value.large = Some(message.content());

@@ -26,6 +26,7 @@ use std::{
     fs,
     io::ErrorKind,
     mem,
+    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     sync::{
         Mutex, MutexGuard, PoisonError,
@@ -37,7 +38,11 @@ use std::{
 
 use bytes::Bytes;
 use meshstore_api::error::{Fault, is_disk_full};
-use meshstore_platform::os;
+use meshstore_platform::{
+    Disk,
+    disk::{PRIVATE_FILE, RealDisk},
+    os,
+};
 use sled::{Config, Db, IVec, Mode, Tree};
 
 use self::{
@@ -99,6 +104,12 @@ impl Sled {
         let failed = |operation: &str, error: &dyn std::fmt::Display| {
             Fault::new(format!("{operation} the index {}: {error}", directory.display()))
         };
+        // sled would create a directory and a file that all users can read.
+        RealDisk.create_dir_all(directory).map_err(|error| failed("creating", &error))?;
+        let path = directory.join(DATA_FILE);
+        let data_file =
+            fs::File::options().read(true).write(true).create(true).truncate(false).mode(PRIVATE_FILE).open(&path);
+        let data_file = data_file.map_err(|error| Fault::io("opening", &path, &error))?;
         let config = Config::new()
             .path(directory)
             .cache_capacity(cache_bytes)
@@ -115,9 +126,6 @@ impl Sled {
                 Err(error) => return Err(failed("opening", &error)),
             }
         };
-        let path = directory.join(DATA_FILE);
-        let data_file = fs::File::options().read(true).write(true).open(&path);
-        let data_file = data_file.map_err(|error| Fault::io("opening", &path, &error))?;
         let pairs = db.open_tree("pairs").map_err(|error| failed("opening", &error))?;
         let dead = db.get(DEAD_BYTES_KEY).map_err(|error| failed("reading", &error))?.unwrap_or_default();
         let values = Values::open(directory.join("values"), &dead)?;

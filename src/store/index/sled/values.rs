@@ -21,13 +21,14 @@ use std::{
     fs::{self, File},
     io::ErrorKind,
     mem,
-    os::unix::fs::FileExt,
+    os::unix::fs::{FileExt, OpenOptionsExt},
     path::{Path, PathBuf},
     sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
 };
 
 use bytes::{Buf, Bytes};
 use meshstore_api::error::Fault;
+use meshstore_platform::disk::PRIVATE_FILE;
 
 use crate::codec::{self, Kind};
 
@@ -271,7 +272,7 @@ impl Values {
             return Ok((number, stored.file.clone(), stored.bytes));
         }
         let path = self.path(number);
-        let file = File::options().read(true).write(true).create_new(true).open(&path);
+        let file = File::options().read(true).write(true).create_new(true).mode(PRIVATE_FILE).open(&path);
         let file = Arc::new(file.map_err(|error| Fault::io("creating", &path, &error))?);
         files.stored.insert(number, ValueFile { file: file.clone(), bytes: 0, dead: 0, emptied: false });
         Ok((number, file, 0))

@@ -1,4 +1,4 @@
-//! `meshstore bench fill`: bulk-loads small records. Also writes and deletes the keys that `bench` reads.
+//! `meshstore bench fill`: bulk-loads small records. Also writes the keys that `bench` reads.
 
 use std::{
     sync::{
@@ -16,14 +16,12 @@ use meshstore_client::Client;
 use serde_json::json;
 use tokio::{task::JoinSet, time::Instant};
 
+use super::keys::Keys;
 use crate::{commands::bench, failure::Failure, output::progress, session::Session};
-
-/// Prefix of the marker key that records how many benchmark keys exist.
-const MARKER_PREFIX: &str = "bench/filled/";
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
-            The keys are fill/0000000000 and so on. They stay until you delete them.\n\n\
+            The keys are meshstore-bench/fill/0000000000 and so on. They stay until you delete them.\n\n\
             Example:\n  \
             meshstore bench fill --records 1000000 --value-bytes 100")]
 pub(super) struct Fill {
@@ -52,9 +50,9 @@ impl Fill {
         let clients = bench::connect(session, self.connections).await?;
         let value = bench::value(self.value_bytes, 1);
         let started = Instant::now();
-        let key: fn(u64) -> String = |number| format!("fill/{number:010}");
+        let keys = Keys::filled();
         let last = self.first.saturating_add(self.records);
-        write(&clients, self.first..last, self.writers, key, &value).await?;
+        write(&clients, self.first..last, self.writers, &keys, &value).await?;
         let seconds = started.elapsed().as_secs_f64();
         #[expect(clippy::cast_precision_loss, reason = "a rate is shown in few digits")]
         let rate = self.records as f64 / seconds;
@@ -64,35 +62,23 @@ impl Fill {
         }
         let json = json!({ "records": self.records, "seconds": seconds, "records_per_second": rate });
         session.out.print(&json, || {
-            let cleanup_hint = "they stay in the shared state; `meshstore state delete --prefix fill/` deletes them";
+            let cleanup_hint = format!("they stay in the shared state; {}", keys.deletion_hint());
             format!("{} records in {seconds:.1} s: {rate:.0} per second\n{cleanup_hint}", self.records)
         })
     }
 }
 
 /// Writes the keys that a benchmark reads, unless a marker key shows that an earlier run has written them.
-pub(super) async fn ensure_keys(clients: &[Client], keys: u64, value: &Bytes) -> Result<(), Failure> {
+pub(super) async fn ensure_keys(clients: &[Client], keys: &Keys, count: u64, value: &Bytes) -> Result<(), Failure> {
     let Some(client) = clients.first() else { return Ok(()) };
     let state = client.clone().with_read(meshstore_client::ReadMode::Linearizable).state();
-    let marker = format!("{MARKER_PREFIX}{keys}");
-    match state.get(&marker).await {
+    match state.get(keys.marker()).await {
         Ok(_) => return Ok(()),
         Err(Error::NotFound { .. }) => {}
         Err(error) => return Err(error.into()),
     }
-    write(clients, 0..keys, 1_024, bench::key, value).await?;
-    state.put(&marker, Bytes::new()).await?;
-    Ok(())
-}
-
-/// Deletes the first `keys` benchmark keys by their common prefix. Other keys with that prefix are deleted, too.
-pub(super) async fn delete(client: &Client, keys: u64) -> Result<(), Failure> {
-    let first = bench::key(0);
-    let last = bench::key(keys.saturating_sub(1));
-    let prefix: String = first.chars().zip(last.chars()).take_while(|(a, b)| a == b).map(|(same, _)| same).collect();
-    // The markers are deleted first, so that an interruption leaves no marker for missing keys.
-    client.state().delete_matching(&format!("{MARKER_PREFIX}*")).await?;
-    client.state().delete_matching(&format!("{prefix}*")).await?;
+    write(clients, 0..count, 1_024, keys, value).await?;
+    state.put(keys.marker(), Bytes::new()).await?;
     Ok(())
 }
 
@@ -100,7 +86,7 @@ async fn write(
     clients: &[Client],
     numbers: std::ops::Range<u64>,
     writers: u32,
-    key: fn(u64) -> String,
+    keys: &Keys,
     value: &Bytes,
 ) -> Result<(), Failure> {
     let bar = ProgressBar::new(numbers.end.saturating_sub(numbers.start)).with_prefix("records");
@@ -109,6 +95,7 @@ async fn write(
     let mut tasks = JoinSet::new();
     for (_, client) in (0..writers).zip(clients.iter().cycle()) {
         let state = client.state();
+        let keys = keys.clone();
         let value = value.clone();
         let next = next.clone();
         let bar = bar.clone();
@@ -119,7 +106,7 @@ async fn write(
                 if number >= end {
                     return Ok::<(), Error>(());
                 }
-                state.put(&key(number), value.clone()).await?;
+                state.put(&keys.key(number), value.clone()).await?;
                 bar.inc(1);
             }
         });

@@ -5,6 +5,7 @@
 //! measurement is discarded.
 
 mod fill;
+mod keys;
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +22,10 @@ use clap::{Args, Subcommand, ValueEnum};
 use futures_util::future::join_all;
 use hdrhistogram::Histogram;
 use indicatif::ProgressBar;
-use meshstore_api::{Error, model::millis};
+use meshstore_api::{
+    Error,
+    model::{glob, millis},
+};
 use meshstore_client::Client;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde_json::{Value, json};
@@ -31,7 +35,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use self::fill::Fill;
+use self::{fill::Fill, keys::Keys};
 use crate::{
     failure::Failure,
     input::options::duration,
@@ -46,8 +50,8 @@ const MAX_LATENCY_US: u64 = 600_000_000;
 #[command(
     args_conflicts_with_subcommands = true,
     after_help = "\
-            The keys are bench/00000000 and so on. Before reads are measured, missing keys are written. In the end \
-            the keys are deleted, also after Ctrl-C or a failure.\n\n\
+            Each run has keys of its own, below meshstore-bench/ in the shared state. Before reads are measured, they are \
+            written. In the end they are deleted, also after Ctrl-C or a failure.\n\n\
             Examples:\n  \
             meshstore bench\n  \
             meshstore bench --clients 64 --op get --read stale:1s\n  \
@@ -94,7 +98,7 @@ struct Run {
     /// Random seed
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
-    /// Leave the keys in the shared state, so that the next run need not write them again
+    /// Leave the keys in the shared state, so that the next run with --keep need not write them again
     #[arg(long)]
     keep: bool,
 }
@@ -118,7 +122,8 @@ struct Measurement {
 /// The state shared by all clients of a measurement.
 struct Workload {
     op: Op,
-    keys: u64,
+    keys: Keys,
+    key_count: u64,
     value: Bytes,
     measure_from: Instant,
     end: Instant,
@@ -141,46 +146,53 @@ impl Run {
             return Err(Failure::usage("--read works only with commands that read, and --op put only writes"));
         }
         let clients = connect(session, self.connections).await?;
+        let keys = if self.keep { Keys::kept(self.keys, self.value_bytes) } else { Keys::temporary() };
         let mut signals = Signals::catch()?;
-        let measured = signals.until_next(self.measure_all(session, &clients)).await;
-        let cleaned = signals.until_next(self.clean_up(session, &clients)).await;
+        let measured = signals.until_next(self.measure_all(session, &clients, &keys)).await;
+        let cleaned = signals.until_next(self.clean_up(session, &clients, &keys)).await;
         if cleaned.is_err() || self.keep {
-            session
-                .out
-                .note("keys may remain in the shared state; `meshstore state delete --prefix bench/` deletes them");
+            session.out.note(&format!("keys may remain in the shared state; {}", keys.deletion_hint()));
         }
         measured.and(cleaned)
     }
 
     /// Measures with each number of clients, and prints the results.
-    async fn measure_all(&self, session: &Session, clients: &[Client]) -> Result<(), Failure> {
+    async fn measure_all(&self, session: &Session, clients: &[Client], keys: &Keys) -> Result<(), Failure> {
         let value = value(self.value_bytes, self.seed);
         if self.op != Op::Put {
-            fill::ensure_keys(clients, self.keys, &value).await?;
+            fill::ensure_keys(clients, keys, self.keys, &value).await?;
         }
         let mut results = Vec::new();
         for count in &self.clients {
-            results.push(self.measure(*count, clients, value.clone()).await?);
+            results.push(self.measure(*count, clients, keys, value.clone()).await?);
         }
         let json = Value::Array(results.iter().map(|result| self.json(result)).collect());
         session.out.print(&json, || self.text(&results))
     }
 
-    async fn clean_up(&self, session: &Session, clients: &[Client]) -> Result<(), Failure> {
+    async fn clean_up(&self, session: &Session, clients: &[Client], keys: &Keys) -> Result<(), Failure> {
         // The sessions end first: writes that were interrupted and are still in flight are then refused, instead of landing
         // after the deletion. A session that cannot be closed expires on its own.
         join_all(clients.iter().map(Client::close_session)).await;
         if self.keep {
             return Ok(());
         }
-        fill::delete(&session.plain_client()?, self.keys).await
+        session.plain_client()?.state().delete_matching(&glob::pattern_of_prefix(&keys.prefix)).await?;
+        Ok(())
     }
 
-    async fn measure(&self, count: u32, clients: &[Client], value: Bytes) -> Result<Measurement, Failure> {
+    async fn measure(&self, count: u32, clients: &[Client], keys: &Keys, value: Bytes) -> Result<Measurement, Failure> {
         let measure_from = Instant::now() + self.warm_up;
         let end = measure_from + Duration::from_secs(self.seconds);
-        let workload =
-            Arc::new(Workload { op: self.op, keys: self.keys, value, measure_from, end, calls: AtomicU64::new(0) });
+        let workload = Arc::new(Workload {
+            op: self.op,
+            keys: keys.clone(),
+            key_count: self.keys,
+            value,
+            measure_from,
+            end,
+            calls: AtomicU64::new(0),
+        });
         let mut loops = JoinSet::new();
         for (number, client) in (0..count).zip(clients.iter().cycle()) {
             let rng = StdRng::seed_from_u64(self.seed.wrapping_add(u64::from(number)));
@@ -292,11 +304,6 @@ pub(crate) fn value(bytes: u32, seed: u64) -> Bytes {
     (0..bytes).map(|_| rng.random::<u8>()).collect::<Vec<_>>().into()
 }
 
-/// The key with this number.
-pub(crate) fn key(number: u64) -> String {
-    format!("bench/{number:08}")
-}
-
 /// The latencies and errors recorded by one client.
 struct ClientStats {
     latency_us: Histogram<u64>,
@@ -312,7 +319,7 @@ async fn closed_loop(client: Client, workload: Arc<Workload>, mut rng: StdRng) -
         if started >= workload.end {
             return Ok(ClientStats { latency_us, errors });
         }
-        let key = key(rng.random_range(0..workload.keys));
+        let key = workload.keys.key(rng.random_range(0..workload.key_count));
         let put = workload.op == Op::Put || (workload.op == Op::Mixed && rng.random());
         let result =
             if put { state.put(&key, workload.value.clone()).await.map(drop) } else { state.get(&key).await.map(drop) };

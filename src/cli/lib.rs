@@ -23,6 +23,7 @@ use std::{
 
 use clap::{ArgMatches, FromArgMatches, Parser, Subcommand};
 use opentelemetry::trace::FutureExt;
+use rustix::fs::Mode;
 
 use self::{
     commands::{
@@ -183,8 +184,8 @@ enum Command {
 }
 
 impl Command {
-    /// The transaction that the command takes part in. Errors: `Usage` if one is given, and the command cannot take
-    /// part in any.
+    /// The transaction that the command takes part in. Errors: `Usage` if its id is empty, or if one is given and the
+    /// command cannot take part in any.
     fn transaction(&self) -> Result<Option<String>, Failure> {
         let transaction_args = match self {
             Self::Mesh(Transactional { transaction_args, .. }) => transaction_args,
@@ -205,7 +206,14 @@ impl Command {
             }
             _ => return Ok(None),
         };
-        Ok(transaction_args.transaction.clone().filter(|id| !id.is_empty()))
+        match transaction_args.transaction.as_deref() {
+            Some("") if matches!(self, Self::Kv(Transactional { command: kv::Command::Begin(_), .. })) => Ok(None),
+            // `export MESHSTORE_TRANSACTION=$(meshstore kv begin)` hides a failure even from `set -e`.
+            Some("") => Err(Failure::usage(format!(
+                "{TRANSACTION} is empty, as after a `kv begin` that failed: begin again, or unset it to run outside a transaction"
+            ))),
+            id => Ok(id.map(Into::into)),
+        }
     }
 }
 
@@ -224,8 +232,8 @@ pub fn main() -> ExitCode {
         }
         Err(error) if json => Err(Failure::usage(format!("{error}{}", grammar::usage_tip(&error)))),
         Err(error) => {
-            let _ = error.print();
-            let _ = write!(io::stderr(), "{}", grammar::usage_tip(&error));
+            // Not `error.print()`: the error repeats arguments, which may be stored names with control characters.
+            let _ = write!(io::stderr(), "{}", output::visible(&format!("{error}{}", grammar::usage_tip(&error))));
             return ExitCode::from(failure::USAGE);
         }
     };
@@ -247,6 +255,11 @@ fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
     options.table = TableFormat::chosen(matches, &name);
     if options.json && options.table.is_some() {
         return Err(Failure::usage("choose one of --json, --csv and --tsv"));
+    }
+    if matches!(command, Command::Serve(_) | Command::Backup(_) | Command::Recover(_)) {
+        // sled and object_store create files with data, and cannot be given a mode. Other commands keep the caller's umask,
+        // which the programs that they run inherit.
+        rustix::process::umask(Mode::RWXG | Mode::RWXO);
     }
     let command = match command {
         Command::Serve(serve) => return serve.run(),

@@ -1,14 +1,15 @@
 //! The grammar of the command line as a whole: command aliases, usage errors, completions and manual pages.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 use clap::{
-    ArgMatches, Command, CommandFactory,
+    Arg, ArgMatches, Command, CommandFactory,
     error::{ContextKind, ErrorKind},
+    parser::ValueSource,
 };
 use meshstore_api::model::lookalike;
 
-use super::{command_groups::with_grouped_help, pipe, trailing_options};
+use super::{command_groups::with_grouped_help, empty, literal, pipe, trailing_options};
 use crate::{Cli, output::lists};
 
 /// Aliases familiar from shells, `etcdctl` and `consul`, each with its candidate commands. In each command group an
@@ -52,8 +53,8 @@ fn with_aliases(mut group: Command) -> Command {
 /// Parses the command line. clap returns `--help` and `--version` as errors, too.
 pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<ArgMatches, clap::Error> {
     let grammar = command();
-    let arguments = trailing_options::move_to_front(&grammar, arguments);
-    let matches = grammar.try_get_matches_from(&arguments).map_err(|error| {
+    let mut arguments = trailing_options::move_to_front(&grammar, arguments);
+    let mut matches = grammar.try_get_matches_from(&arguments).map_err(|error| {
         if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand) {
             return with_grouped_help(command()).try_get_matches_from(&arguments).err().unwrap_or(error);
         }
@@ -64,11 +65,48 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Arg
         let plain = without_environment(command()).try_get_matches_from(&arguments).err();
         plain.filter(|plain| plain.kind() == error.kind()).unwrap_or(error)
     })?;
-    // The check rebuilds the command tree, which is slow, so it is skipped unless an argument may be `-`.
+    // Each step rebuilds the command tree, which is slow, so it is skipped unless an argument may concern it.
+    if arguments.iter().any(|argument| argument.is_empty() || argument.as_encoded_bytes().ends_with(b"=")) {
+        empty::check(&command(), &matches)?;
+    }
+    if literal::may_need_mark(&arguments) {
+        let grammar = command();
+        literal::mark(&grammar, &matches, &mut arguments);
+        matches = grammar.try_get_matches_from(&arguments)?;
+    }
     if arguments.iter().any(|argument| argument.as_encoded_bytes().ends_with(b"-")) {
         pipe::check(&command(), &matches)?;
     }
     Ok(matches)
+}
+
+/// The arguments of the invoked command and of the groups around it, each with the matches that hold its values.
+pub(super) fn arguments<'a>(
+    command: &'a Command,
+    matches: &'a ArgMatches,
+) -> impl Iterator<Item = (&'a Arg, &'a ArgMatches)> {
+    let levels = std::iter::successors(Some((command, matches)), |&(command, matches)| {
+        let (name, inner) = matches.subcommand()?;
+        Some((command.find_subcommand(name)?, inner))
+    });
+    levels.flat_map(|(command, matches)| command.get_arguments().map(move |argument| (argument, matches)))
+}
+
+/// The values of an argument that stand on the command line, without defaults.
+pub(super) fn typed_values<'a>(argument: &Arg, matches: &'a ArgMatches) -> impl Iterator<Item = &'a OsStr> + use<'a> {
+    let id = argument.get_id().as_str();
+    matches.get_raw(id).filter(|_| matches.value_source(id) == Some(ValueSource::CommandLine)).into_iter().flatten()
+}
+
+/// Whether the help calls the value of an argument by this name, such as `FILE`.
+pub(super) fn has_value_name(argument: &Arg, name: &str) -> bool {
+    argument.get_value_names().unwrap_or_default().iter().any(|value_name| value_name == name)
+}
+
+/// An argument as messages name it: `--prefix`, or `KEY`.
+pub(super) fn argument_name(argument: &Arg) -> String {
+    let value = || argument.get_value_names().and_then(<[_]>::first).map(ToString::to_string).unwrap_or_default();
+    argument.get_long().map_or_else(value, |long| format!("--{long}"))
 }
 
 fn without_environment(command: Command) -> Command {

@@ -8,8 +8,10 @@ pub(crate) mod at;
 mod command_groups;
 pub(crate) mod condition;
 pub(crate) mod documents;
+mod empty;
 pub(crate) mod grammar;
 pub(crate) mod keys;
+pub(crate) mod literal;
 pub(crate) mod options;
 pub(crate) mod paging;
 pub(crate) mod pipe;
@@ -36,7 +38,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use crate::{failure::Failure, output};
 
 /// The value of an argument: `-` reads standard input, `@FILE` a file, `@@...` is a value that begins with one `@`,
-/// and anything else is the value itself.
+/// and anything else is the value itself. After `--`, every value is [literal](mod@literal).
 pub(crate) fn bytes(argument: &str) -> Result<Vec<u8>, Failure> {
     bytes_up_to(argument, limits::VALUE_BYTES)
 }
@@ -74,20 +76,16 @@ fn file_argument(argument: &str) -> Result<Option<&str>, Failure> {
     }
     match argument.strip_prefix('@') {
         Some(path) if path.starts_with('@') => Ok(None),
-        Some(path) if !Path::new(path).exists() => {
-            let escaped = output::visible(argument);
-            Err(Failure::usage(format!(
-                "there is no file {}; to pass a value that begins with @, write @{escaped}",
-                output::visible(path)
-            )))
-        }
+        Some(path) if !Path::new(path).exists() => Err(Failure::usage(format!(
+            "there is no file {path}; to pass a value that begins with @, write @{argument}"
+        ))),
         path => Ok(path),
     }
 }
 
 /// The value of an argument that names no file.
 fn literal(argument: &str) -> &str {
-    argument.strip_prefix('@').unwrap_or(argument)
+    argument.strip_prefix(['@', literal::MARK]).unwrap_or(argument)
 }
 
 /// The name of a file in messages.
@@ -150,9 +148,15 @@ pub(crate) fn json(argument: &str) -> Result<String, Failure> {
 }
 
 /// The JSON of an argument in the notation of mongosh. `subject` names it in errors, such as `filter`.
+///
+/// An empty `argument` stands for one that was left out. Errors: also if one was given, and is blank.
 pub(crate) fn mongosh(subject: &str, argument: &str) -> Result<String, Failure> {
     let path = file_argument(argument)?;
-    mongosh::to_json(&object(argument)?).map_err(|reason| invalid_notation(subject, path, &reason))
+    let text = object(argument)?;
+    if !argument.is_empty() && text.trim().is_empty() {
+        return Err(invalid_notation(subject, path, "must not be empty"));
+    }
+    mongosh::to_json(&text).map_err(|reason| invalid_notation(subject, path, &reason))
 }
 
 /// An error for malformed JSON, of the same kind that a node would return.

@@ -6,14 +6,13 @@
 use std::{path::Path, sync::OnceLock};
 
 use clap::{Arg, ArgMatches, Command, error::ErrorKind};
-use meshstore_api::model::text_file;
+use meshstore_api::model::{settings_file, text_file};
 
+use super::grammar::{self, argument_name, has_value_name};
 use crate::{failure::Failure, input};
 
 /// The name of standard input in messages.
 pub(crate) const STANDARD_INPUT: &str = "standard input";
-/// Size limit of keys, certificates or a configuration on standard input.
-const SETTINGS_BYTES: usize = 4 << 20;
 
 /// Whether an argument stands for standard input or output.
 pub(crate) fn is_dash(path: impl AsRef<Path>) -> bool {
@@ -26,7 +25,7 @@ pub(crate) fn settings() -> Result<Vec<u8>, Failure> {
     if let Some(content) = CACHE.get() {
         return Ok(content.clone());
     }
-    let content = input::file("-", SETTINGS_BYTES)?;
+    let content = input::file("-", settings_file::MAX_BYTES)?;
     Ok(CACHE.get_or_init(|| content).clone())
 }
 
@@ -39,39 +38,31 @@ pub(crate) fn settings_text() -> Result<String, Failure> {
 /// argument (the second reader would find standard input empty).
 pub(crate) fn check(command: &Command, matches: &ArgMatches) -> Result<(), clap::Error> {
     let dashes = dashes(command, matches);
-    let has_value_name =
-        |argument: &Arg, kind: &str| argument.get_value_names().unwrap_or_default().iter().any(|name| name == kind);
     let usage_error = |text: String| Err(clap::Error::raw(ErrorKind::InvalidValue, text + "\n"));
     if let Some(directory) =
         dashes.iter().find(|argument| has_value_name(argument, "DIR") || has_value_name(argument, "LOCATION"))
     {
-        return usage_error(format!("{} cannot be a pipe: for a directory named -, write ./-", name(directory)));
+        return usage_error(format!(
+            "{} cannot be a pipe: for a directory named -, write ./-",
+            argument_name(directory)
+        ));
     }
     let is_file_option = |argument: &&Arg| !argument.is_positional() && has_value_name(argument, "FILE");
     match dashes.as_slice() {
-        [one, other, ..] if dashes.iter().any(is_file_option) => {
-            usage_error(format!("only one argument can be a pipe, but {} and {} are both -", name(one), name(other)))
-        }
+        [one, other, ..] if dashes.iter().any(is_file_option) => usage_error(format!(
+            "only one argument can be a pipe, but {} and {} are both -",
+            argument_name(one),
+            argument_name(other)
+        )),
         _ => Ok(()),
     }
 }
 
-/// The arguments of a command and its subcommands that were given as `-`.
-fn dashes<'a>(command: &'a Command, matches: &ArgMatches) -> Vec<&'a Arg> {
-    let is_provided = |argument: &&Arg| {
+/// The arguments that were given as `-`.
+fn dashes<'a>(command: &'a Command, matches: &'a ArgMatches) -> Vec<&'a Arg> {
+    let is_provided = |(argument, matches): &(&Arg, &ArgMatches)| {
         let values = matches.try_get_raw(argument.get_id().as_str());
         values.ok().flatten().is_some_and(|mut values| values.any(is_dash))
     };
-    let mut found: Vec<_> = command.get_arguments().filter(is_provided).collect();
-    if let Some((name, matches)) = matches.subcommand()
-        && let Some(command) = command.find_subcommand(name)
-    {
-        found.extend(dashes(command, matches));
-    }
-    found
-}
-
-fn name(argument: &Arg) -> String {
-    let value = || argument.get_value_names().and_then(<[_]>::first).map(ToString::to_string).unwrap_or_default();
-    argument.get_long().map_or_else(value, |long| format!("--{long}"))
+    grammar::arguments(command, matches).filter(is_provided).map(|(argument, _)| argument).collect()
 }

@@ -129,16 +129,16 @@ impl Command {
             Self::Nack(nack) => nack.run(session).await,
             Self::Extend(extend) => extend.run(session).await,
             Self::List { prefix, paging } => inspect::list(session, &prefix, &paging).await,
-            Self::Show { mailbox } => inspect::show(session, non_empty_name(mailbox)?).await,
+            Self::Show { mailbox } => inspect::show(session, mailbox).await,
             Self::Configure(configure) => configure.run(session).await,
             Self::DeadLetters { mailbox, paging } => inspect::dead_letters(session, mailbox, &paging).await,
             Self::Redrive { mailbox, ids, all } => {
-                let mailbox = session.writer()?.mailbox(non_empty_name(mailbox)?);
+                let mailbox = session.writer()?.mailbox(mailbox);
                 let count = if all { mailbox.redrive_all().await? } else { mailbox.redrive(ids).await? };
                 session.out.print(&json!({ "count": count }), || format!("dead letters put back: {count}"))
             }
             Self::Purge { mailbox, dead_letters } => {
-                let mailbox = session.writer()?.mailbox(non_empty_name(mailbox)?);
+                let mailbox = session.writer()?.mailbox(mailbox);
                 let count = if dead_letters { mailbox.purge_dead_letters().await? } else { mailbox.purge().await? };
                 session.out.print(&json!({ "count": count }), || format!("messages deleted: {count}"))
             }
@@ -147,15 +147,8 @@ impl Command {
                 session.out.written(session.writer()?.mailbox(mailbox).unsubscribe(subject).await?)
             }
             Self::Subscriptions { mailbox, paging } => {
-                subscriptions::list(session, mailbox.map(non_empty_name).transpose()?.unwrap_or_default(), &paging)
-                    .await
+                subscriptions::list(session, mailbox.unwrap_or_default(), &paging).await
             }
         }
     }
-}
-
-/// Rejects an empty name, which in the protocol selects the defaults for all mailboxes. It usually comes from an unset
-/// shell variable.
-fn non_empty_name(mailbox: String) -> Result<String, Failure> {
-    if mailbox.is_empty() { Err(Failure::usage("the name of the mailbox must not be empty")) } else { Ok(mailbox) }
 }

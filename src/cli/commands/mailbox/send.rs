@@ -40,7 +40,7 @@ pub(crate) struct Publish {
     #[arg(long, value_name = "NODE")]
     from: String,
     /// Subject: up to 16 tokens separated by dots, such as orders.eu.created
-    #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(long)]
     subject: String,
     /// Drop the publication if this sender recently used the key for this subject
     #[arg(long, value_name = "KEY")]

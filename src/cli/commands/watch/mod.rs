@@ -41,19 +41,19 @@ pub(crate) struct KeyArgs {
     /// Watch only keys that begin with this text
     #[arg(long, value_name = "PREFIX", conflicts_with = "only")]
     prefix: Option<String>,
+    /// Watch all keys. This is the default; say so if COMMAND is a single word, which is otherwise taken as KEY
+    #[arg(long, conflicts_with_all = ["only", "prefix"])]
+    all: bool,
 }
 
 impl KeyArgs {
-    /// Resolves the keys to watch. If no key or prefix was given, a single word after `--` is taken as the key, as in
+    /// Resolves the keys to watch. If no option selects any, a single word after `--` is taken as the key, as in
     /// every other command, so that a key is never run as a program.
     fn keys(self, args: &mut WatchArgs, out: &Output) -> Keys {
-        let is_key = self.only.is_none() && self.prefix.is_none() && args.command.len() == 1;
+        let is_key = self.only.is_none() && self.prefix.is_none() && !self.all && args.command.len() == 1;
         let only = if is_key { args.command.pop() } else { self.only };
         if let Some(key) = only.as_ref().filter(|_| is_key && !out.json && io::stderr().is_terminal()) {
-            out.note(&format!(
-                "watching the key {}; to run it as a command for all keys, add --prefix ''",
-                visible(key)
-            ));
+            out.note(&format!("watching the key {key}; to run it as a command for all keys, add --all"));
         }
         match (only, self.prefix) {
             (Some(key), _) => Keys::One(key),
@@ -75,7 +75,10 @@ pub(crate) struct WatchArgs {
     /// Interval for printing the revision up to which all changes were shown, such as 5s; 50ms to 60s
     #[arg(long, value_name = "TIME", value_parser = duration)]
     progress: Option<Duration>,
-    /// Command to run for each change, with its arguments. Name KEY or --prefix before it; --prefix '' means all keys
+    /// Do not set MESHSTORE_WATCH_VALUE, so that COMMAND also runs for values that do not fit into a variable
+    #[arg(long, requires = "command")]
+    no_value: bool,
+    /// Command to run for each change, with its arguments
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
@@ -244,7 +247,9 @@ fn arguments_of_documents(collection: Option<String>, filter: String, words: &mu
     let looks_like_filter = |word: &str| word.is_empty() || word.trim_start().starts_with(['{', '@', '-']);
     match words.as_slice() {
         [word] if filter.is_empty() && (is_escaped || looks_like_filter(word)) => {
-            (collection, words.drain(..).collect())
+            let filter = input::literal::marked(word);
+            words.clear();
+            (collection, filter)
         }
         _ => (collection, filter),
     }
@@ -262,7 +267,7 @@ async fn show(session: &Session, builder: WatchBuilder, args: &WatchArgs) -> Res
                 for record in records.iter().take(left) {
                     let object = object(revision, "there", record, false);
                     out.print(&object, || line(revision, '=', record, false))?;
-                    handler::run(out, &args.command, &object).await?;
+                    handler::run(out, args, &object).await?;
                 }
             }
             Event::Changes { revision, changes, resynced } => {
@@ -271,7 +276,7 @@ async fn show(session: &Session, builder: WatchBuilder, args: &WatchArgs) -> Res
                     let (name, sign) = kind(change, resynced);
                     let object = object(revision, name, change, resynced);
                     out.print(&object, || line(revision, sign, change, resynced))?;
-                    handler::run(out, &args.command, &object).await?;
+                    handler::run(out, args, &object).await?;
                 }
             }
             Event::Current { revision } => out.print(&json!({ "event": "current", "revision": revision }), || {

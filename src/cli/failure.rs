@@ -9,7 +9,7 @@ use std::{
 use meshstore_api::{
     Error,
     error::{Cause, Fault},
-    model::kind,
+    model::{kind, text::visible},
 };
 use meshstore_platform::config;
 use serde_json::json;
@@ -177,10 +177,12 @@ impl Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Api(error) => fmt::Display::fmt(&crate::output::visible(&error.to_string()), f),
-            Self::WithMessage { message, .. } => fmt::Display::fmt(&crate::output::visible(message), f),
-            Self::Usage(message) => f.write_str(message.trim_end().trim_start_matches("error: ")),
-            Self::Failed(message) | Self::Unavailable(message) | Self::Unmet(message) => f.write_str(message),
+            Self::Api(error) => f.write_str(&visible(&error.to_string())),
+            Self::Usage(message) => f.write_str(&visible(message.trim_end().trim_start_matches("error: "))),
+            Self::WithMessage { message, .. }
+            | Self::Failed(message)
+            | Self::Unavailable(message)
+            | Self::Unmet(message) => f.write_str(&visible(message)),
             Self::OutputClosed => f.write_str("standard output is closed"),
             Self::Exit(_) => Ok(()),
         }

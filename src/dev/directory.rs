@@ -15,6 +15,7 @@ use std::{
     time::Duration,
 };
 
+use meshstore_api::model::text::shell_quote;
 use serde::{Deserialize, Serialize};
 use tempfile::{Builder, TempDir, TempPath};
 
@@ -80,9 +81,10 @@ fn announce(directory: &Path, contact: &Contact) -> Result<File> {
     let is_locked =
         (0..20).any(|_| file.try_lock().inspect_err(|_| std::thread::sleep(Duration::from_millis(10))).is_ok());
     if !is_locked {
-        let directory = directory.display();
         return Err(Error::Failed(format!(
-            "a cluster runs in {directory} already; end it with: meshstore dev stop --cluster {directory}"
+            "a cluster runs in {} already; end it with: meshstore dev stop --cluster {}",
+            directory.display(),
+            shell_quote(directory)
         )));
     }
     if file.metadata().map_err(&unwritable)?.len() > 0 && Announcement::read(directory).is_none() {

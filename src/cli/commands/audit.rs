@@ -1,7 +1,7 @@
 //! `meshstore audit`: shows, verifies and exports the audit trail.
 
 use std::{
-    io::{self, BufWriter, Write},
+    io::{BufWriter, Write},
     path::PathBuf,
 };
 
@@ -20,11 +20,7 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     failure::Failure,
-    input::{
-        options::point_in_time,
-        paging::{Listing, Paging},
-        pipe,
-    },
+    input::{options::point_in_time, paging::Paging, pipe},
     output::{
         self, List,
         atomic_file::{AtomicFile, file_error},
@@ -141,15 +137,14 @@ impl Command {
         match self {
             Self::List { args, last, paging } => {
                 let filter = args.into();
-                let page = audit.list(&filter, paging.request());
-                let Listing { items: found, next_cursor, revision } = match last {
-                    Some(last) => Listing::complete(audit.last(&filter, last).await?),
-                    None => paging.fetch(audit.list_all(&filter), page).await?,
+                let columns = ["at", "principal", "for", "operation", "collection", "count", "outcome", "by", "filter"];
+                let Some(last) = last else {
+                    return paging.print(&session.out, &columns, |page| audit.list(&filter, page), object, row).await;
                 };
+                let found = audit.last(&filter, last).await?;
                 let items = found.iter().map(object).collect();
                 let rows = found.iter().map(row).collect();
-                let columns = ["at", "principal", "for", "operation", "collection", "count", "outcome", "by", "filter"];
-                session.out.list(&columns, List { items, rows, next_cursor, revision })
+                session.out.list(&columns, List { items, rows, ..List::default() })
             }
             Self::Verify { seal } => verify(session, &seal).await,
             Self::Export { file, args } => export(session, file, args.into()).await,
@@ -222,7 +217,7 @@ async fn verify(session: &Session, seal: &str) -> Result<(), Failure> {
 
 async fn export(session: &Session, file: Option<PathBuf>, filter: AuditFilter) -> Result<(), Failure> {
     let Some(file) = file.filter(|file| !pipe::is_dash(file)) else {
-        let mut out = BufWriter::new(io::stdout());
+        let mut out = BufWriter::new(output::terminal::stdout());
         write_all(session, &filter, &mut out, &ProgressBar::hidden()).await?;
         return Ok(out.flush()?);
     };

@@ -13,9 +13,9 @@ use crate::{
     input::{
         at::{Moment, moment},
         options::duration,
-        paging::{Listing, Paging},
+        paging::Paging,
     },
-    output::{self, List, cell, fields},
+    output::{self, cell, fields},
     session::Session,
 };
 
@@ -86,11 +86,8 @@ impl Command {
             Self::Show(args) => show(session, session.reader()?.history(&args.target).show().await?),
             Self::List { of: args, key, paging } => {
                 let history = session.reader()?.history(&args.target);
-                let Listing { items: changes, next_cursor, revision } =
-                    paging.fetch(history.all_changes(&key), history.changes(&key, paging.request())).await?;
-                let items = changes.iter().map(object).collect();
-                let rows = changes.iter().map(row).collect();
-                out.list(&["revision", "time", "by", "change", "value"], List { items, rows, next_cursor, revision })
+                let columns = ["revision", "time", "by", "change", "value"];
+                paging.print(out, &columns, |page| history.changes(&key, page), object, row).await
             }
             Self::Compact { of: args, oldest } => {
                 let revision = oldest.revision(&session.plain_client()?, &args.target).await?;

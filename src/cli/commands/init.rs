@@ -207,7 +207,7 @@ impl Plan {
     }
 
     fn next_steps(&self, cluster: &Cluster, dir: &Path) -> String {
-        let file = |name: &str| shell_quote(&join_path(dir, name));
+        let file = |name: &str| shell_quote(join_path(dir, name));
         let mut text = format!("wrote {}", file(FILE));
         if self.tls {
             let key = file(&format!("{TLS}/ca.key"));
@@ -252,7 +252,7 @@ impl Plan {
         if earlier.is_empty() {
             return String::new();
         }
-        let listed: Vec<_> = earlier.values().map(|data| shell_quote(data)).collect();
+        let listed: Vec<_> = earlier.values().map(shell_quote).collect();
         let mut text = format!(
             "\n\nwarning: the commands above start an empty cluster. The data of an earlier `meshstore serve` is in {}.\n\
              To keep using that data, stop the earlier nodes, and ",
@@ -266,7 +266,7 @@ impl Plan {
                            Start the other nodes with --join. If several nodes get new addresses, they need --moved once.";
         };
         text.push_str("start these instead:");
-        let file = shell_quote(&join_path(dir, FILE));
+        let file = shell_quote(join_path(dir, FILE));
         for node in &cluster.nodes {
             let from = earlier
                 .get(&node.id)
@@ -292,6 +292,6 @@ mod tests {
     #[test]
     fn paths_are_quoted_for_the_shell() {
         assert_eq!(shell_quote(Path::new("prod/tls")), "prod/tls");
-        assert_eq!(shell_quote(Path::new("it's $HOME")), r"'it'\''s $HOME'");
+        assert_eq!(shell_quote(Path::new("it's $HOME")), r#""it's "'$HOME'"#);
     }
 }

@@ -13,11 +13,8 @@ use tokio::time::Instant;
 
 use crate::{
     failure::{Failure, NOT_FOUND},
-    input::{
-        options::duration,
-        paging::{Listing, Paging},
-    },
-    output::{self, List},
+    input::{options::duration, paging::Paging},
+    output,
     session::Session,
 };
 
@@ -65,7 +62,7 @@ pub(crate) enum Command {
         id: u64,
     },
     /// List leases, sorted by ID
-    #[command(after_help = "Examples:\n  meshstore lease list\n  meshstore lease list --all --json")]
+    #[command(after_help = "Examples:\n  meshstore lease list\n  meshstore lease list --json")]
     List {
         #[command(flatten)]
         paging: Paging,
@@ -102,11 +99,7 @@ impl Command {
             }
             Self::List { paging } => {
                 let leases = session.reader()?.leases();
-                let Listing { items: found, next_cursor, revision } =
-                    paging.fetch(leases.list_all(), leases.list(paging.request())).await?;
-                let items = found.iter().map(object).collect();
-                let rows = found.iter().map(row).collect();
-                out.list(&["lease", "time", "granted", "by"], List { items, rows, next_cursor, revision })
+                paging.print(out, &["lease", "time", "granted", "by"], |page| leases.list(page), object, row).await
             }
         }
     }

@@ -9,11 +9,8 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     failure::Failure,
-    input::{
-        self,
-        paging::{Listing, Paging},
-    },
-    output::{self, List, table},
+    input::{self, paging::Paging},
+    output::{self, table},
     session::Session,
 };
 
@@ -166,19 +163,23 @@ fn raft(session: &Session) -> Result<meshstore_client::consensus_log::RaftLog, F
     Ok(session.reader()?.raft_log())
 }
 
+/// How many entries of the Raft log one request reads.
+const RAFT_PAGE: u32 = 1_000;
+
 async fn list_raft(session: &Session, first: Option<u64>, last: u64, paging: Paging) -> Result<(), Failure> {
     let log = raft(session)?;
-    let request = paging.request();
-    if !request.cursor.is_empty() {
+    let max_items = paging.max_items(&session.out);
+    let limit = max_items.unwrap_or(RAFT_PAGE);
+    if paging.cursor.is_some_and(|cursor| !cursor.is_empty()) {
         return Err(Failure::usage("the Raft log has no cursors: give the first index"));
     }
-    let mut part = log.read(Indexes { first: first.unwrap_or(0), last }, request.limit).await?;
+    let mut part = log.read(Indexes { first: first.unwrap_or(0), last }, limit).await?;
     if first.is_none() && part.entries.is_empty() && part.first_index > 0 {
-        part = log.read(Indexes { first: part.first_index, last }, request.limit).await?;
+        part = log.read(Indexes { first: part.first_index, last }, limit).await?;
     }
-    let wants_more = |newest: &&RaftEntry| paging.all && (last == 0 || newest.index < last);
+    let wants_more = |newest: &&RaftEntry| max_items.is_none() && (last == 0 || newest.index < last);
     while let Some(newest) = part.entries.last().filter(wants_more) {
-        let next = log.read(Indexes { first: newest.index + 1, last }, request.limit).await?;
+        let next = log.read(Indexes { first: newest.index + 1, last }, limit).await?;
         if next.entries.is_empty() {
             break;
         }
@@ -326,15 +327,11 @@ fn proposal_json(proposal: &RaftProposal) -> Value {
 
 async fn list_group(session: &Session, log: &GroupLog, first: u64, last: u64, paging: Paging) -> Result<(), Failure> {
     let indexes = Indexes { first, last };
-    let Listing { items: entries, next_cursor, revision } =
-        paging.fetch(log.list_all(indexes), log.list(indexes, paging.request())).await?;
-    let rows = entries.iter().map(entry_row).collect();
-    let list = List { rows, items: entries.iter().map(entry_json).collect(), next_cursor, revision };
-    session.out.list(&ENTRY_COLUMNS, list)
+    paging.print(&session.out, &ENTRY_COLUMNS, |page| log.list(indexes, page), entry_json, entry_row).await
 }
 
 fn entry_row(entry: &Entry) -> Vec<String> {
-    let value = output::cell(&output::visible(entry.stored.value.raw()));
+    let value = output::cell(entry.stored.value.raw());
     vec![entry.index.to_string(), entry.term.to_string(), value, output::time(entry.stored.created_at_ms)]
 }
 

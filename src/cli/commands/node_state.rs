@@ -25,7 +25,7 @@ impl Keyspace for NodeStates {
     const EXAMPLES: Examples = Examples {
         save: &[r#"node-state save node-1 '{"load":0.5}'"#, "node-state save node-1 @node-state.json"],
         get: &["node-state get node-1", "node-state get node-1 --raw | jq ."],
-        list: &["node-state list", "node-state list --all --json"],
+        list: &["node-state list", "node-state list --json"],
         delete: &["node-state delete node-1"],
     };
     const HISTORY: HistoryTarget = HistoryTarget::NodeStates;
@@ -44,8 +44,7 @@ impl Keyspace for NodeStates {
 
     async fn list(client: &Client, (): (), paging: &Paging, out: &Output) -> Result<(), Failure> {
         let states = client.node_state();
-        let listing = paging.fetch(states.list_all(), states.list(paging.request())).await?;
-        render::list::<Self>(out, listing)
+        render::list::<Self, _>(out, paging, |page| states.list(page)).await
     }
 
     async fn delete(client: &Client, arguments: KeyArg<Self>, out: &Output) -> Result<(), Failure> {

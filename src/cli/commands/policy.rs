@@ -13,11 +13,8 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     failure::Failure,
-    input::{
-        options::duration,
-        paging::{Listing, Paging},
-    },
-    output::{self, List, time},
+    input::{options::duration, paging::Paging},
+    output::{self, time},
     session::Session,
 };
 
@@ -211,12 +208,8 @@ impl Command {
             Self::Revoke { to, args } => out.written(session.writer()?.policy().revoke(&to, args.granted()?).await?),
             Self::List { to, paging } => {
                 let policy = session.reader()?.policy();
-                let page = policy.grants(&to, paging.request());
-                let Listing { items: found, next_cursor, revision } =
-                    paging.fetch(policy.all_grants(&to), page).await?;
-                let items = found.iter().map(object).collect();
-                let rows = found.iter().map(row).collect();
-                out.list(&["to", "granted", "by", "at", "until", "reason"], List { items, rows, next_cursor, revision })
+                let columns = ["to", "granted", "by", "at", "until", "reason"];
+                paging.print(out, &columns, |page| policy.grants(&to, page), object, row).await
             }
             Self::WhyDenied { who: principal, permission, resource } => {
                 let needed: Rule =
@@ -322,9 +315,11 @@ fn explanation_text(
             |held: &v1::HeldRule| format!("? {} ({}, if its token has the {})", held.rule, held.through, held.to);
         lines.extend(by_groups.iter().map(by_group));
         lines.push(format!(
-            "to allow it: meshstore policy grant {principal} {} '{}'",
-            needed.permission, needed.resource
+            "to allow it: meshstore policy grant {} {} {}",
+            output::shell_quote(principal.to_string()),
+            needed.permission,
+            output::shell_quote(needed.resource.to_string())
         ));
     }
-    output::visible(&lines.join("\n")).into_owned()
+    lines.join("\n")
 }

@@ -192,7 +192,7 @@ fn verdict(survey: &Survey, chosen: &Survivor) -> String {
     }
     lines.push(format!(
         "If the missing voters are permanently lost:\n  meshstore recover apply --data {} --config NEW-CLUSTER.toml --confirm {cluster}",
-        chosen.path.display()
+        output::shell_quote(&chosen.path)
     ));
     lines.join("\n")
 }

@@ -33,7 +33,7 @@ impl Keyspace for Routes {
     const EXAMPLES: Examples = Examples {
         save: &[r#"route save 10.0.0.0/8 '{"via":"node-2"}'"#, "route save 10.0.0.0/8 @route.json"],
         get: &["route get 10.0.0.0/8", "route get 10.0.0.0/8 --raw | jq ."],
-        list: &["route list", "route list 10.", "route list --all --json"],
+        list: &["route list", "route list 10.", "route list --json"],
         delete: &["route delete 10.0.0.0/8"],
     };
     const HISTORY: HistoryTarget = HistoryTarget::Routes;
@@ -53,8 +53,7 @@ impl Keyspace for Routes {
     async fn list(client: &Client, arguments: ListArgs, paging: &Paging, out: &Output) -> Result<(), Failure> {
         let ListArgs { prefix } = arguments;
         let routes = client.routes();
-        let listing = paging.fetch(routes.list_all(&prefix), routes.list(&prefix, paging.request())).await?;
-        render::list::<Self>(out, listing)
+        render::list::<Self, _>(out, paging, |page| routes.list(&prefix, page)).await
     }
 
     async fn delete(client: &Client, arguments: KeyArg<Self>, out: &Output) -> Result<(), Failure> {

@@ -1,7 +1,7 @@
 //! `meshstore state`: shared state, as bytes by key.
 
 use bytes::Bytes;
-use meshstore_client::{Client, HistoryTarget, Stored, Written};
+use meshstore_client::{Client, HistoryTarget, PageRequest, Stored, Written};
 
 use super::records::{Examples, Keyspace, Names, render};
 use crate::{
@@ -33,8 +33,8 @@ impl Keyspace for State {
         list: &[
             "state list",
             "state list user/ --limit 10",
-            "state list --all --json",
-            "state list user/ --all --null | xargs -0 -n 1 meshstore state get",
+            "state list --json",
+            "state list user/ --null | xargs -0 -n 1 meshstore state get --",
         ],
         delete: &["state delete greeting", "state delete --prefix user/", "state delete --matching 'user/*/draft'"],
     };
@@ -55,11 +55,11 @@ impl Keyspace for State {
     async fn list(client: &Client, arguments: ListArgs, paging: &Paging, out: &Output) -> Result<(), Failure> {
         let ListArgs { prefix, keys_only } = arguments;
         let state = client.state();
-        let listing = paging.fetch(state.list_all(&prefix), state.list(&prefix, paging.request())).await?;
+        let fetch = |page: PageRequest| state.list(&prefix, page);
         if keys_only.is_set() {
-            return keys_only.write(out, listing.items.iter().map(|(key, _)| key.as_str()), &listing.next_cursor);
+            return keys_only.print_bare(out, paging, fetch, |(key, _)| key.as_str()).await;
         }
-        render::list::<Self>(out, listing)
+        render::list::<Self, _>(out, paging, fetch).await
     }
 
     async fn delete(client: &Client, arguments: DeleteArgs, out: &Output) -> Result<(), Failure> {

@@ -1,12 +1,21 @@
 //! Options shared by several commands: printing only the keys of a list, and deleting keys by prefix or pattern.
 
-use std::io::{self, Write};
+use std::io::{BufRead, BufReader, BufWriter, Seek, Write};
 
-use clap::{Args, builder::NonEmptyStringValueParser};
+use clap::Args;
 use meshstore_api::model::glob;
+use meshstore_client::{Page, PageRequest};
 use serde_json::json;
+use tempfile::SpooledTempFile;
 
-use crate::{failure::Failure, output::Output};
+use super::paging::Paging;
+use crate::{
+    failure::Failure,
+    output::{self, Output, terminal},
+};
+
+/// How many bytes of keys are buffered in memory before they spill to a file.
+const IN_MEMORY: usize = 16 << 20;
 
 /// Which keys are listed, and how.
 #[derive(Args, Clone, Debug)]
@@ -35,29 +44,63 @@ impl KeysOnly {
         self.keys || self.null
     }
 
-    /// Prints the keys. Errors: `Usage` for a key that contains the separator.
-    pub(crate) fn write<'k>(
+    /// Prints a list that consists of keys: bare if these options say so, or else like any other list.
+    pub(crate) async fn print<R>(
         self,
         out: &Output,
-        keys: impl IntoIterator<Item = &'k str>,
-        next_cursor: &str,
-    ) -> Result<(), Failure> {
-        let end = if self.null { '\0' } else { '\n' };
-        let mut text = String::new();
-        for key in keys {
-            if key.contains(end) {
-                let display_key = crate::output::key(key);
-                return Err(Failure::usage(format!(
-                    "the key {display_key} contains the separator of the list: use --null, with `xargs -0`"
-                )));
-            }
-            text.push_str(key);
-            text.push(end);
+        paging: &Paging,
+        fetch: impl Fn(PageRequest) -> R,
+    ) -> Result<(), Failure>
+    where
+        R: Future<Output = meshstore_api::Result<Page<String>>>,
+    {
+        match self.is_set() {
+            true => self.print_bare(out, paging, fetch, String::as_str).await,
+            false => paging.print(out, &["key"], fetch, |key| json!(key), |key| vec![output::key(key)]).await,
         }
-        out.raw(text.as_bytes())?;
+    }
+
+    /// Prints the key of each item. Errors: `Usage` for a key that contains the separator.
+    ///
+    /// All keys are read before the first is printed. The next command of a pipe therefore acts on the whole list or on
+    /// nothing, and may take longer than a cursor lasts.
+    pub(crate) async fn print_bare<T, R>(
+        self,
+        out: &Output,
+        paging: &Paging,
+        fetch: impl Fn(PageRequest) -> R,
+        key_of: impl Fn(&T) -> &str,
+    ) -> Result<(), Failure>
+    where
+        R: Future<Output = meshstore_api::Result<Page<T>>>,
+    {
+        let separator = if self.null { b'\0' } else { b'\n' };
+        let mut spooled = BufWriter::new(SpooledTempFile::new(IN_MEMORY));
+        let mut pages = paging.without_default_limit().pages(out, fetch);
+        let mut next_cursor = String::new();
+        while let Some(page) = pages.next().await? {
+            for key in page.items.iter().map(&key_of) {
+                if key.as_bytes().contains(&separator) {
+                    return Err(Failure::usage(format!(
+                        "the key {} contains the separator of the list: use --null, with `xargs -0`",
+                        output::key(key)
+                    )));
+                }
+                spooled.write_all(key.as_bytes())?;
+                spooled.write_all(&[separator])?;
+            }
+            next_cursor = page.next_cursor;
+        }
+        let mut keys = spooled.into_inner().map_err(std::io::Error::from)?;
+        keys.rewind()?;
+        let mut stdout = BufWriter::new(terminal::stdout());
+        for key in BufReader::new(keys).split(separator) {
+            stdout.write_all(&key?)?;
+            stdout.write_all(&[separator])?;
+        }
+        stdout.flush()?;
         if !next_cursor.is_empty() {
-            // Goes to standard error: it must not be read as a key, but one page must not be mistaken for the whole list.
-            let _ = writeln!(io::stderr(), "more with --cursor {next_cursor} (or all with --all)");
+            out.note(&output::more(&next_cursor));
         }
         Ok(())
     }
@@ -70,10 +113,10 @@ pub(crate) struct DeleteArgs {
     #[arg(required_unless_present_any = ["prefix", "matching"])]
     key: Option<String>,
     /// Delete all keys that begin with PREFIX
-    #[arg(long, value_name = "PREFIX", value_parser = NonEmptyStringValueParser::new(), conflicts_with = "key")]
+    #[arg(long, value_name = "PREFIX", conflicts_with = "key")]
     prefix: Option<String>,
     /// Delete all keys that match PATTERN; * matches any characters, \* an asterisk
-    #[arg(long, value_name = "PATTERN", value_parser = NonEmptyStringValueParser::new(), conflicts_with_all = ["key", "prefix"])]
+    #[arg(long, value_name = "PATTERN", conflicts_with_all = ["key", "prefix"])]
     matching: Option<String>,
 }
 

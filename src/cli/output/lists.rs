@@ -1,6 +1,6 @@
 //! `--csv` and `--tsv`: which commands have them, and how the list in their JSON result becomes a table.
 
-use std::io::{self, BufRead, BufReader, BufWriter, IsTerminal, Seek, Write};
+use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use meshstore_api::model::{json::one_line, numbers::placeholder, text_file};
@@ -11,7 +11,7 @@ use meshstore_notation::{
 use serde_json::{Map, Value, json};
 use tempfile::SpooledTempFile;
 
-use super::{Output, time, visible};
+use super::{Output, terminal, time};
 use crate::{failure::Failure, input::table_options::decimal_mark};
 
 /// How many bytes of rows are buffered in memory before they spill to a file.
@@ -117,22 +117,36 @@ impl TableFormat {
         })
     }
 
-    /// Prints the list in `result` as a table. Notes about further pages and missing items go to standard error.
-    pub(super) fn print(self, out: &Output, result: &Value) -> Result<(), Failure> {
-        let items = result.pointer(self.list_pointer).and_then(Value::as_array);
-        let items = items.ok_or_else(|| Failure::usage("this result is not a list: leave out --csv and --tsv"))?;
-        let has_bare_values = self.list_pointer == "/values";
+    fn has_bare_values(self) -> bool {
+        self.list_pointer == "/values"
+    }
+
+    /// An empty table for the items of a list.
+    pub(super) fn printer(self) -> DocumentPrinter {
         let writer = Writer::new(self.dialect);
-        let writer = if has_bare_values { writer } else { writer.with_empty_texts_unmarked() };
-        let mut printer = DocumentPrinter::Table(SpooledTable::new(writer));
+        let writer = if self.has_bare_values() { writer } else { writer.with_empty_texts_unmarked() };
+        DocumentPrinter::Table(SpooledTable::new(writer))
+    }
+
+    /// Adds a row for each item.
+    pub(super) fn add(self, printer: &mut DocumentPrinter, items: &[Value]) -> io::Result<()> {
         for item in items {
             let row = match item {
-                _ if has_bare_values => json!({ "value": item }).to_string(),
+                _ if self.has_bare_values() => json!({ "value": item }).to_string(),
                 Value::Object(members) => row(members, self.last_columns),
                 key => json!({ "key": key }).to_string(),
             };
             printer.print(&placeholder::restore(&row))?;
         }
+        Ok(())
+    }
+
+    /// Prints the list in `result` as a table. Notes about further pages and missing items go to standard error.
+    pub(super) fn print(self, out: &Output, result: &Value) -> Result<(), Failure> {
+        let items = result.pointer(self.list_pointer).and_then(Value::as_array);
+        let items = items.ok_or_else(|| Failure::usage("this result is not a list: leave out --csv and --tsv"))?;
+        let mut printer = self.printer();
+        self.add(&mut printer, items)?;
         printer.finish()?;
         if let Some(cursor) = result.get("next_cursor").and_then(Value::as_str).filter(|cursor| !cursor.is_empty()) {
             out.note(&super::more(cursor));
@@ -142,7 +156,7 @@ impl TableFormat {
         }
         for name in ["missing", "unreachable"] {
             if let Some(list) = result.get(name).filter(|list| list.get(0).is_some()) {
-                out.note(&visible(&format!("{name}: {list}")));
+                out.note(&format!("{name}: {list}"));
             }
         }
         Ok(())
@@ -165,7 +179,7 @@ fn row(members: &Map<String, Value>, last_columns: &[&str]) -> String {
 
 /// Prints any number of JSON objects: as a table if the user has asked for one, or else one on each line.
 pub(crate) enum DocumentPrinter {
-    Lines(BufWriter<io::Stdout>),
+    Lines(BufWriter<terminal::Stdout>),
     Table(SpooledTable),
 }
 
@@ -173,7 +187,7 @@ impl DocumentPrinter {
     pub(super) fn new(table: Option<TableFormat>) -> Self {
         match table {
             Some(format) => Self::Table(SpooledTable::new(Writer::new(format.dialect))),
-            None => Self::Lines(BufWriter::new(io::stdout())),
+            None => Self::Lines(BufWriter::new(terminal::stdout())),
         }
     }
 
@@ -187,13 +201,7 @@ impl DocumentPrinter {
     pub(crate) fn finish(self) -> io::Result<()> {
         match self {
             Self::Lines(mut out) => out.flush(),
-            // Unlike JSON, a table has no escapes for characters that control a terminal.
-            Self::Table(table) if io::stdout().is_terminal() => {
-                let mut text = Vec::new();
-                table.finish(&mut text)?;
-                write!(io::stdout(), "{}", visible(&String::from_utf8_lossy(&text)))
-            }
-            Self::Table(table) => table.finish(io::stdout().lock()),
+            Self::Table(table) => table.finish(terminal::stdout()),
         }
     }
 }

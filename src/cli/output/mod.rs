@@ -1,21 +1,28 @@
 //! Prints every result as text for people, or as one JSON value for programs; lists also as CSV or TSV.
+//!
+//! Control characters in lines, tables and notes are escaped here, so a command may print any name as it is stored.
 
 pub(crate) mod atomic_file;
 pub(crate) mod explain;
 pub(crate) mod lists;
 pub(crate) mod ownership;
+pub(crate) mod pages;
 pub(crate) mod progress;
+pub(crate) mod terminal;
 
 use std::io::{self, IsTerminal, Write};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use comfy_table::{ContentArrangement, Table, presets};
-pub(crate) use meshstore_api::model::text::{cell, visible};
+pub(crate) use meshstore_api::model::text::{cell, shell_quote, visible};
 use meshstore_api::model::{isolation::UNCOMMITTED, numbers::placeholder, text::is_control};
-use meshstore_client::{Stored, Written};
+use meshstore_client::{Page, Stored, Written};
 use serde_json::{Map, Value, json};
 
-use self::lists::{DocumentPrinter, TableFormat};
+use self::{
+    lists::{DocumentPrinter, TableFormat},
+    pages::ListPrinter,
+};
 use crate::{failure::Failure, input::options::Options};
 
 /// The output of a command, as text, JSON or a table.
@@ -36,9 +43,14 @@ impl Output {
         Self { table: options.table, ..Self::new(options.json) }
     }
 
-    /// Writes exactly these bytes.
+    /// Whether a person reads the result as it is printed.
+    pub(crate) fn is_text_on_terminal(&self) -> bool {
+        !self.json && self.table.is_none() && io::stdout().is_terminal()
+    }
+
+    /// Writes exactly these bytes, unless standard output is a terminal that they would control.
     pub(crate) fn raw(&self, bytes: &[u8]) -> Result<(), Failure> {
-        let mut stdout = io::stdout().lock();
+        let mut stdout = terminal::stdout();
         stdout.write_all(bytes)?;
         Ok(stdout.flush()?)
     }
@@ -46,28 +58,32 @@ impl Output {
     /// Writes a note about the result to standard error.
     pub(crate) fn note(&self, text: &str) {
         // The result is complete without the note.
-        let _ = writeln!(io::stderr().lock(), "{text}");
+        let _ = writeln!(io::stderr().lock(), "{}", visible(text));
     }
 
     /// Reports on standard error how the input was interpreted, for the user to check.
     pub(crate) fn assumption(&self, note: &str) {
-        self.note(&if self.json { json!({ "note": note }).to_string() } else { format!("note: {note}") });
+        self.note(&if self.json { json!({ "note": visible(note) }).to_string() } else { format!("note: {note}") });
     }
 
     /// Clears the screen, if standard output is a terminal and shows text.
     pub(crate) fn clear(&self) -> Result<(), Failure> {
-        if self.json || !io::stdout().is_terminal() {
+        if !self.is_text_on_terminal() {
             return Ok(());
         }
         // ANSI escapes: cursor home, erase display.
-        self.raw(b"\x1b[H\x1b[2J")
+        Ok(io::stdout().write_all(b"\x1b[H\x1b[2J")?)
     }
 
-    /// Writes a line of text.
+    /// Writes a line of text, or with `--json` a line of JSON.
     pub(crate) fn line(&self, text: &str) -> Result<(), Failure> {
-        let mut stdout = io::stdout().lock();
-        writeln!(stdout, "{}", placeholder::restore(text))?;
-        Ok(stdout.flush()?)
+        let line = format!("{text}\n");
+        if self.json { self.json_text(&line) } else { self.raw(visible(&placeholder::restore(&line)).as_bytes()) }
+    }
+
+    /// Writes JSON, with all digits of its numbers.
+    pub(crate) fn json_text(&self, json: &str) -> Result<(), Failure> {
+        self.raw(placeholder::restore(json).as_bytes())
     }
 
     /// Writes the JSON value, the list in it as a table, or the text, as the user has chosen.
@@ -99,15 +115,9 @@ impl Output {
 
     /// Writes a list, as JSON objects or as a table.
     pub(crate) fn list(&self, columns: &[&str], list: List) -> Result<(), Failure> {
-        let List { items, rows, next_cursor, revision } = list;
-        let json = json!({ "items": items, "next_cursor": next_cursor, "revision": revision });
-        self.print(&json, || {
-            let mut text = if rows.is_empty() { "none".into() } else { table(columns, rows) };
-            if !next_cursor.is_empty() {
-                text.push_str(&format!("\n\n{}", more(&next_cursor)));
-            }
-            text
-        })
+        let mut printer = ListPrinter::new(self);
+        printer.print(columns, list)?;
+        printer.finish()
     }
 }
 
@@ -116,25 +126,42 @@ pub(crate) fn more(cursor: &str) -> String {
     format!("more with --cursor {cursor} (or all with --all)")
 }
 
-/// A list, both as JSON and as rows of a table.
+/// A list or one of its pages, both as JSON and as rows of a table.
 #[derive(Default)]
 pub(crate) struct List {
     pub(crate) items: Vec<Value>,
     pub(crate) rows: Vec<Vec<String>>,
     pub(crate) next_cursor: String,
-    /// `None` if all pages were fetched, in which case no revision is reported.
+    /// `None` for a list that has no pages.
     pub(crate) revision: Option<u64>,
 }
 
-/// Renders a table, no wider than the terminal.
+impl List {
+    /// Renders each item of a page with `object` and `row`.
+    pub(crate) fn of<T>(page: &Page<T>, object: impl Fn(&T) -> Value, row: impl Fn(&T) -> Vec<String>) -> Self {
+        Self {
+            items: page.items.iter().map(object).collect(),
+            rows: page.items.iter().map(row).collect(),
+            next_cursor: page.next_cursor.clone(),
+            revision: Some(page.revision),
+        }
+    }
+}
+
+/// Renders a table, no wider than the terminal; without a header if there are no `columns`.
 pub(crate) fn table(columns: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
     if let Some(width) = terminal_width() {
         table.set_width(width);
     }
-    table.set_header(columns.iter().map(|column| column.to_uppercase()));
-    table.add_rows(rows);
+    if !columns.is_empty() {
+        table.set_header(columns.iter().map(|column| column.to_uppercase()));
+    }
+    // Cells are escaped before they are measured, so that the columns stay aligned.
+    for row in rows {
+        table.add_row(row.iter().map(|cell| visible(cell).into_owned()).collect::<Vec<_>>());
+    }
     for column in table.column_iter_mut() {
         column.set_padding((0, 2));
     }
@@ -155,15 +182,6 @@ pub(crate) fn fields(fields: &[(&str, String)]) -> String {
     let width = fields.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     let lines: Vec<String> = fields.iter().map(|(name, value)| format!("{name:width$}  {value}")).collect();
     lines.join("\n")
-}
-
-/// Quotes a path as one shell word.
-pub(crate) fn shell_quote(path: &std::path::Path) -> String {
-    let text = path.to_string_lossy();
-    match text.chars().all(|char| char.is_alphanumeric() || "/._-".contains(char)) {
-        true => text.into_owned(),
-        false => format!("'{}'", text.replace('\'', "'\\''")),
-    }
 }
 
 /// Bytes for display: as text if they are UTF-8, else in base64.

@@ -3,7 +3,7 @@
 use indicatif::ProgressStyle;
 use meshstore_api::Error;
 
-use super::{Output, visible};
+use super::Output;
 
 /// A progress bar style; the default one if the template is invalid.
 pub(crate) fn style(template: &str) -> ProgressStyle {
@@ -18,7 +18,7 @@ pub(crate) struct Waiting {
 
 impl Waiting {
     pub(crate) fn note(&mut self, out: &Output, lines: Vec<String>) {
-        lines.iter().filter(|line| !self.last.contains(line)).for_each(|line| out.note(&visible(line)));
+        lines.iter().filter(|line| !self.last.contains(line)).for_each(|line| out.note(line));
         self.last = lines;
     }
 

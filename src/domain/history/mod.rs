@@ -17,6 +17,7 @@ use meshstore_api::{
         history::{HistoryLimits, HistoryTarget},
         keyspace::{self, NO_SCOPE},
         kind,
+        text::shell_quote,
         transaction::Compare,
     },
 };
@@ -243,7 +244,8 @@ pub fn revision_at(view: &View, actor: &Actor, target: &HistoryTarget, at_ms: u6
     let location = Location::find(view, actor, target, Permission::Read)?;
     let retained = show(view, actor, target)?;
     let Some(mut revision) = retained.revision_at(view, at_ms)? else {
-        let rule = format!("is before the history of {target} begins; see `meshstore history show {target}`");
+        let argument = shell_quote(target.to_string());
+        let rule = format!("is before the history of {target} begins; see `meshstore history show {argument}`");
         return Err(Error::invalid("at_ms", at_ms.to_string(), rule));
     };
     // After `at_ms`, the attributes or the definition may have changed before any key did.

@@ -79,14 +79,27 @@ async fn a_watch_passes_changes_to_its_command_as_data() {
     state.put("b large", vec![b'x'; 500_000]).await.unwrap();
     state.put("c nul", "a\0b").await.unwrap();
     let script = r#"echo "$MESHSTORE_WATCH_KEY|${MESHSTORE_WATCH_VALUE-unset}|$(tr -cd x | wc -c)" >>"$0""#;
-    let watch = ["watch", "state", "--prefix", "", "--current", "--count", "3", "--", "sh", "-c", script, text(&seen)];
-    let output = start(&cluster, &watch).wait_with_output().await.unwrap();
+    let watch = async |options: &[&str]| {
+        let command = ["--current", "--count", "3", "--", "sh", "-c", script, text(&seen)];
+        start(&cluster, &[&["watch", "state"], options, &command].concat()).wait_with_output().await.unwrap()
+    };
+    state.put("d binary", vec![0xff]).await.unwrap();
+    for options in [&["--all"], &["c nul"], &["d binary"]] {
+        let output = watch(options).await;
+        assert_eq!(output.status.code(), Some(5), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("--no-value --current"), "{output:?}");
+    }
+    assert_eq!(fs::read_to_string(&seen).unwrap(), "a $(exit 9)|`exit 9`; \"|3\n", "only the value that fits");
+    fs::remove_file(&seen).unwrap();
+    let output = watch(&["--no-value"]).await;
     assert!(output.status.success(), "{output:?}");
-    assert_eq!(fs::read_to_string(&seen).unwrap(), "a $(exit 9)|`exit 9`; \"|3\nb large|unset|500000\nc nul|unset|0\n");
+    assert_eq!(fs::read_to_string(&seen).unwrap(), "a $(exit 9)|unset|3\nb large|unset|500000\nc nul|unset|0\n");
 
     // The child command keeps the pipe open until it exits.
-    let mut watching =
-        start(&cluster, &["watch", "state", "c nul", "--current", "--", "sh", "-c", "echo runs >&2; exec sleep 600"]);
+    let mut watching = start(
+        &cluster,
+        &["watch", "state", "a $(exit 9)", "--current", "--", "sh", "-c", "echo runs >&2; exec sleep 600"],
+    );
     let mut stderr = BufReader::new(watching.stderr.take().unwrap());
     assert_eq!(line(&mut stderr).await, "runs\n");
     watching.kill().await.unwrap();
@@ -104,8 +117,8 @@ async fn a_watch_passes_changes_to_its_command_as_data() {
 async fn a_benchmark_deletes_its_keys_unless_asked_to_keep_them() {
     let cluster = fixture::start(1, &[]);
     let state = cluster.client().state();
-    state.put("bench/notes", "of a user").await.unwrap();
-    let keys = async || state.list_all("bench/").await.unwrap().len();
+    state.put("bench/00000001", "of a user").await.unwrap();
+    let keys = async || state.list_all("").await.unwrap().len();
     let bench = |more: &[&str]| {
         start(&cluster, &[&["bench", "--clients", "8", "--keys", "50", "--warm-up", "0"], more].concat())
     };
@@ -113,7 +126,9 @@ async fn a_benchmark_deletes_its_keys_unless_asked_to_keep_them() {
     assert!(bench(&["--op", "get", "--seconds", "1", "--keep"]).wait().await.unwrap().success());
     assert_eq!(keys().await, 52, "the keys, their marker, and the user's");
     assert!(bench(&["--op", "mixed", "--seconds", "1"]).wait().await.unwrap().success());
-    assert_eq!(keys().await, 1);
+    assert_eq!(keys().await, 52, "a run leaves the keys of others alone");
+    assert_eq!(state.delete_matching("meshstore-bench/*").await.unwrap(), 51);
+    assert_eq!(state.get("bench/00000001").await.unwrap().value, "of a user");
 
     for (signal, code) in [(Signal::INT, 130), (Signal::TERM, 143)] {
         let mut running = bench(&["--seconds", "600"]);

@@ -1,12 +1,16 @@
 //! Tests of the CLI against running nodes, beyond what `transcripts` compares with the manual.
 
+mod arguments;
 mod connection_errors;
 mod doctor;
 mod edits;
 mod file_encodings;
+mod files;
 mod filters;
 mod first_steps;
+mod lists;
 mod long_running;
 mod mailboxes;
 pub mod pipes;
 mod runbooks;
+mod terminal;

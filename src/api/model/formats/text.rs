@@ -1,6 +1,6 @@
-//! Prepares texts for display: truncates long ones, and escapes control characters.
+//! Prepares texts for display: truncates long ones, escapes control characters, and quotes for a shell.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, ffi::OsStr};
 
 /// Marks the end of a truncated text.
 const MARK: &str = "…";
@@ -32,6 +32,13 @@ pub fn visible(text: &str) -> Cow<'_, str> {
             .map(|char| if needs_escape(char) { char.escape_default().to_string() } else { char.into() })
             .collect(),
     )
+}
+
+/// A name or a path as one word of a suggested command.
+pub fn shell_quote(word: impl AsRef<OsStr>) -> String {
+    let word = word.as_ref().to_string_lossy();
+    // Quoting fails only for a zero byte, and those are allowed.
+    shlex::Quoter::new().allow_nul(true).quote(&word).map(Cow::into_owned).unwrap_or_default()
 }
 
 /// The text as one line, shortened to fit into a table.

@@ -14,6 +14,14 @@ pub fn pattern_of_prefix(prefix: &str) -> String {
     format!("{}*", prefix.replace('\\', "\\\\").replace('*', "\\*"))
 }
 
+/// The pattern itself if it has a wildcard, or else the pattern for all keys that begin with it. Errors: `InvalidArgument`.
+pub fn pattern_or_prefix(text: &str) -> Result<String> {
+    Ok(match Glob::parse(text)?.parts.as_slice() {
+        [prefix] => pattern_of_prefix(prefix),
+        _ => text.into(),
+    })
+}
+
 impl Glob {
     /// Parses a pattern. An empty one matches every key. Errors: `InvalidArgument`.
     pub fn parse(pattern: &str) -> Result<Self> {
@@ -74,6 +82,14 @@ mod tests {
 
     fn matches(pattern: &str, key: &str) -> bool {
         Glob::parse(pattern).unwrap().matches(key)
+    }
+
+    #[test]
+    fn a_text_without_a_wildcard_is_a_prefix() {
+        for (text, pattern) in [("user:", "user:*"), ("", ""), ("a*c", "a*c"), (r"a\*", r"a\**"), (r"a\\", r"a\\*")] {
+            assert_eq!(pattern_or_prefix(text).unwrap(), pattern);
+        }
+        assert!(pattern_or_prefix(r"a\").is_err());
     }
 
     #[test]

@@ -9,11 +9,8 @@ use serde_json::{Value as Json, json};
 use super::permission;
 use crate::{
     failure::Failure,
-    input::{
-        options::duration,
-        paging::{Listing, Paging},
-    },
-    output::{self, List, time},
+    input::{options::duration, paging::Paging},
+    output::{self, time},
     session::Session,
 };
 
@@ -71,23 +68,14 @@ impl Command {
         match self {
             Self::List { collection, paging } => {
                 let documents = session.reader()?.broker(service).collection(collection);
-                let page = documents.grants(paging.request());
-                let Listing { items: found, next_cursor, revision } =
-                    paging.fetch(documents.all_grants(), page).await?;
-                let items = found.iter().map(grant).collect();
-                let rows = found.iter().map(grant_row).collect();
                 let columns = ["service", "may", "granted", "by", "valid for", "reason"];
-                out.list(&columns, List { items, rows, next_cursor, revision })
+                paging.print(out, &columns, |page| documents.grants(page), grant, grant_row).await
             }
             Self::Pending { owner, denied, paging } => {
                 let broker = session.reader()?.broker(service);
-                let page = broker.list_access_requests(&owner, denied, paging.request());
-                let Listing { items: found, next_cursor, revision } =
-                    paging.fetch(broker.list_all_access_requests(&owner, denied), page).await?;
-                let items = found.iter().map(request).collect();
-                let rows = found.iter().map(request_row).collect();
                 let columns = ["collection", "service", "asks for", "since", "denied by", "reason"];
-                out.list(&columns, List { items, rows, next_cursor, revision })
+                let fetch = |page| broker.list_access_requests(&owner, denied, page);
+                paging.print(out, &columns, fetch, request, request_row).await
             }
             Self::Approve { collection, target, only, ttl } => {
                 let documents = session.writer()?.broker(service).collection(collection);

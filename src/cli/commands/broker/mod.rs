@@ -18,13 +18,11 @@ use crate::{
     failure::Failure,
     input::{
         options::duration,
-        paging::{Listing, Paging},
+        paging::Paging,
         sort_order::format_fields,
         {self},
     },
-    output::{
-        List, time, {self},
-    },
+    output::{self, time},
     session::Session,
 };
 
@@ -163,13 +161,8 @@ impl Broker {
             }
             Command::List { owner, paging } => {
                 let broker = session.reader()?.broker(&service);
-                let page = broker.collections(&owner, paging.request());
-                let Listing { items: found, next_cursor, revision } =
-                    paging.fetch(broker.all_collections(&owner), page).await?;
-                let items = found.iter().map(object).collect();
-                let rows = found.iter().map(row).collect();
                 let columns = ["name", "documents", "bytes", "indexes", "limits"];
-                out.list(&columns, List { items, rows, next_cursor, revision })
+                paging.print(out, &columns, |page| broker.collections(&owner, page), object, row).await
             }
             Command::Validate { collection } => validate::run(session, &read(collection)?).await,
             Command::Drop { collection } => out.written(write(collection)?.drop().await?),

@@ -11,9 +11,9 @@ use crate::{
     input::{
         self,
         keys::{DeleteArgs, KeySelector, ListArgs, print_deleted},
-        paging::{Listing, Paging},
+        paging::Paging,
     },
-    output::{self, List, Output},
+    output::Output,
     session::Session,
 };
 
@@ -53,7 +53,7 @@ impl Keyspace for Config {
     const EXAMPLES: Examples = Examples {
         save: &["config save retry/limit '5'", "config save retry/limit @config.json"],
         get: &["config get retry/limit", "config get retry/limit --raw | jq ."],
-        list: &["config list", "config list retry/", "config list --all --json", "config list --all --keys"],
+        list: &["config list", "config list retry/", "config list --json", "config list --keys"],
         delete: &["config delete retry/limit", "config delete --prefix retry/", "config delete --matching '*/limit'"],
     };
     const HISTORY: HistoryTarget = HistoryTarget::Config;
@@ -73,14 +73,7 @@ impl Keyspace for Config {
     async fn list(client: &Client, arguments: ListArgs, paging: &Paging, out: &Output) -> Result<(), Failure> {
         let ListArgs { prefix, keys_only } = arguments;
         let config = client.config();
-        let Listing { items: keys, next_cursor, revision } =
-            paging.fetch(config.list_all_keys(&prefix), config.list_keys(&prefix, paging.request())).await?;
-        if keys_only.is_set() {
-            return keys_only.write(out, keys.iter().map(String::as_str), &next_cursor);
-        }
-        let rows = keys.iter().map(|key| vec![output::key(key)]).collect();
-        let items = keys.into_iter().map(Into::into).collect();
-        out.list(&["key"], List { items, rows, next_cursor, revision })
+        keys_only.print(out, paging, |page| config.list_keys(&prefix, page)).await
     }
 
     async fn delete(client: &Client, arguments: DeleteArgs, out: &Output) -> Result<(), Failure> {

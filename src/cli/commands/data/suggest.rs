@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use meshstore_client::{CollectionSize, IndexSpec, IndexState, Queries, SortField};
 use serde_json::json;
 
-use crate::input::sort_order::format_fields;
+use crate::{input::sort_order::format_fields, output::shell_quote};
 
 /// A query that examines fewer documents per call than this is not considered slow.
 const SLOW_EXAMINED_PER_CALL: u64 = 100;
@@ -62,15 +62,6 @@ pub(super) fn unused(queries: &Queries, sizes: &[CollectionSize]) -> Vec<UnusedI
         }
     }
     found
-}
-
-/// Quotes a text for the shell if necessary.
-fn shell_quote(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b',' | b'-' | b':');
-    if !text.is_empty() && text.bytes().all(plain) && !text.starts_with('-') {
-        return text.into();
-    }
-    format!("'{}'", text.replace('\'', "'\\''"))
 }
 
 /// The option `--index` that declares an index.
@@ -262,7 +253,7 @@ mod tests {
         assert_eq!(command, "meshstore broker declare shop.orders --index=customer_id");
         let newest = [SortField::ascending("a"), SortField::descending("at")];
         let found = suggested(vec![scanned(&newest, 1, 50_000)], size(vec![]), 10);
-        assert!(found[0].command.ends_with("--index=a,-at"), "{found:?}");
+        assert!(found[0].command.ends_with("--index='a,-at'"), "{found:?}");
         let by_other = ShapeUse { scans: 0, returned: 9, index: "at_1".into(), ..scanned(&newest, 3, 1_500) };
         let found = suggested(vec![by_other.clone()], size(vec![]), 10);
         assert!(found[0].description.ends_with(".a and at: 3 calls examined 500 documents per result"), "{found:?}");
@@ -299,7 +290,7 @@ mod tests {
         assert_eq!(found.len(), 4);
         assert_eq!(
             found[0].command,
-            r#"meshstore broker declare shop.orders --exactly --index='-at' --index='email unique' --index='{"fields":["n"],"filter":{"who":"o'\''neill"},"name":"some","unique":false}' --index='{"fields":["title"],"name":"title_text","text":{"language":"german","weights":[1]},"unique":false}'"#
+            r#"meshstore broker declare shop.orders --exactly --index=-at --index='email unique' --index="{\"fields\":[\"n\"],\"filter\":{\"who\":\"o'neill\"},\"name\":\"some\",\"unique\":false}" --index='{"fields":["title"],"name":"title_text","text":{"language":"german","weights":[1]},"unique":false}'"#
         );
     }
 

@@ -165,7 +165,7 @@ impl Check {
         words.extend((!faults.is_empty()).then(|| format!("--faults {}", faults.join(","))));
         words.extend(self.schedule.outage.map(|outage| format!("--outage {}ms", outage.as_millis())));
         words.extend(nodes.map(|nodes| format!("--nodes {nodes}")));
-        words.extend(set.iter().map(|setting| format!("--set {}", shell_quote(Path::new(setting)))));
+        words.extend(set.iter().map(|setting| format!("--set {}", shell_quote(setting))));
         words.extend(binary.iter().map(|binary| format!("--binary {}", shell_quote(binary))));
         if let ReadMode::Stale(age) = read {
             words.push(format!("--read stale:{}ms", age.as_millis()));

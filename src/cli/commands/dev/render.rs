@@ -1,7 +1,5 @@
 //! Renders the status and timeline of a `meshstore dev` cluster as text.
 
-use std::path::Path;
-
 use meshstore_dev::{Event, NodeStatus, Status};
 
 use crate::output::{fields, shell_quote, table, visible};
@@ -34,7 +32,7 @@ pub(super) fn welcome(started: &Status, is_detached: bool) -> String {
 /// POSIX shell commands that point clients at the cluster. `unset` is emitted only for variables set in this process.
 pub(super) fn environment(status: &Status) -> String {
     let line = |(name, value): (&String, &Option<String>)| match value {
-        Some(value) => Some(format!("export {name}={}", shell_quote(Path::new(value)))),
+        Some(value) => Some(format!("export {name}={}", shell_quote(value))),
         None => std::env::var_os(name).map(|_| format!("unset {name}")),
     };
     status.environment.iter().filter_map(line).collect::<Vec<_>>().join("\n")

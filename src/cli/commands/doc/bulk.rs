@@ -1,7 +1,5 @@
 //! Bulk operations on documents: streaming output, and updates and deletes in batches.
 
-use std::path::Path;
-
 use indicatif::ProgressBar;
 use meshstore_api::{limits, model::text_file::Unreadable};
 use meshstore_client::{BatchError, BatchProgress, Find};
@@ -20,51 +18,20 @@ pub(super) fn counter() -> ProgressBar {
     bar
 }
 
-/// How many documents are printed by default.
-pub(super) const PAGE: u32 = 100;
-
-/// How many documents to print.
-pub(super) enum Limit {
-    All,
-    /// The number given with `--limit`.
-    Explicit(u32),
-    /// No number was given: [`PAGE`] documents, with a note if there are more.
-    Default,
-}
-
-impl From<Option<u32>> for Limit {
-    fn from(limit: Option<u32>) -> Self {
-        limit.map_or(Self::Default, Self::Explicit)
-    }
-}
-
-/// Prints documents as JSON lines or as a table.
-pub(super) async fn write(session: &Session, query: Find, limit: Limit) -> Result<(), Failure> {
-    let max = match limit {
-        Limit::All => usize::MAX,
-        Limit::Explicit(max) => max as usize,
-        Limit::Default => PAGE as usize,
-    };
-    let page_size = u32::try_from(max.min(limits::PAGE_MAX)).unwrap_or(u32::MAX);
+/// Prints documents as JSON lines or as a table: all, or at most `limit`.
+pub(super) async fn write(session: &Session, query: Find, limit: Option<u32>) -> Result<(), Failure> {
+    let mut remaining = limit.map_or(usize::MAX, |limit| limit as usize);
+    let page_size = u32::try_from(remaining.min(limits::PAGE_MAX)).unwrap_or(u32::MAX);
     let mut pages = query.limit(page_size).pages();
-    let mut remaining = max;
-    let mut has_more = false;
     let mut printer = session.out.documents();
     while let Some(page) = pages.next().await? {
         page.items.iter().take(remaining).try_for_each(|document| printer.print(&document.json))?;
-        has_more = page.items.len() > remaining || !page.next_cursor.is_empty();
         remaining = remaining.saturating_sub(page.items.len());
         if remaining == 0 {
             break;
         }
     }
-    printer.finish()?;
-    if has_more && matches!(limit, Limit::Default) {
-        let note =
-            format!("only the first {PAGE} documents are shown: use --all for all, or --limit for another number");
-        session.out.note(&note);
-    }
-    Ok(())
+    Ok(printer.finish()?)
 }
 
 impl From<Unreadable> for Failure {
@@ -105,8 +72,8 @@ fn resume_hint(unfinished: &BatchError) -> String {
     let BatchError { done: BatchProgress { behind: after, .. }, until, error } = unfinished;
     let continue_after = |id: &str| match id {
         "" => "run the command again".to_owned(),
-        id if id.starts_with('-') => format!("continue with --after={}", shell_quote(Path::new(id))),
-        id => format!("continue with --after {}", shell_quote(Path::new(id))),
+        id if id.starts_with('-') => format!("continue with --after={}", shell_quote(id)),
+        id => format!("continue with --after {}", shell_quote(id)),
     };
     if error.may_have_applied() && until != after {
         let if_applied = continue_after(until);
@@ -136,7 +103,7 @@ mod tests {
         let lost = || Error::Unknown("lost".into());
         assert_eq!(hint("", "b", refused()), "");
         assert_eq!(hint("a", "b", refused()), "\ncontinue with --after a");
-        assert_eq!(hint("-it's", "b", refused()), "\ncontinue with --after='-it'\\''s'");
+        assert_eq!(hint("-it's", "b", refused()), "\ncontinue with --after=\"-it's\"");
         assert!(hint("a", "b", lost()).ends_with("changed, continue with --after b; if not, continue with --after a"));
         assert!(hint("", "b", lost()).ends_with("changed, continue with --after b; if not, run the command again"));
         assert_eq!(hint("a", "a", lost()), "\ncontinue with --after a", "only the read of the next ids has failed");

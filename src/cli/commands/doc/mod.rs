@@ -6,7 +6,7 @@ mod insert;
 mod insert_report;
 
 use clap::{Args, Subcommand};
-use meshstore_client::{Document, Documents, FindAndUpdate, HistoryTarget, Modification, Modified};
+use meshstore_client::{Document, Documents, FindAndUpdate, HistoryTarget, Modification, Modified, PageRequest};
 use serde_json::{Value as Json, json};
 
 use crate::{
@@ -15,11 +15,11 @@ use crate::{
         self,
         at::At,
         options::TransactionArgs,
-        paging::{Listing, fetch_listing},
+        paging::Paging,
         projection::{ProjectionArgs, name},
         sort_order::parse_fields,
     },
-    output::{self, List, explain, time},
+    output::{self, explain, time},
     session::Session,
 };
 
@@ -110,8 +110,8 @@ enum Command {
             Examples:\n  \
             meshstore doc find shop.orders '{\"item\": \"tea\"}' --sort -count --limit 10\n  \
             meshstore doc find shop.orders '{\"count\": {\"$gt\": 1}}' --only item --raw\n  \
-            meshstore doc find shop.orders --all --raw > orders.jsonl\n  \
-            meshstore doc find shop.orders --all --csv > orders.csv\n  \
+            meshstore doc find shop.orders --raw > orders.jsonl\n  \
+            meshstore doc find shop.orders --csv > orders.csv\n  \
             meshstore doc find shop.orders '{\"item\": \"tea\"}' --explain")]
     Find {
         #[command(flatten)]
@@ -124,7 +124,7 @@ enum Command {
         /// Fields to sort by, such as item,-at; a minus or `desc` means descending order [default: by ID]
         #[arg(long, value_name = "FIELDS", default_value = "", hide_default_value = true, allow_hyphen_values = true)]
         sort: String,
-        /// Maximum number of documents, 0 to 1000 [default: 100]
+        /// Maximum number of documents, 0 to 1000 [default: all; 100 in a table on a terminal]
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=1000))]
         limit: Option<u32>,
         /// Include related documents in `_related`: those that a field refers to, or those that refer to the result
@@ -137,7 +137,7 @@ enum Command {
         /// Continue after an earlier page, with the cursor that it printed
         #[arg(long, value_name = "CURSOR", conflicts_with = "skip")]
         cursor: Option<String>,
-        /// Return all documents instead of one page
+        /// List all documents, also in a table on a terminal
         #[arg(long, conflicts_with_all = ["limit", "skip", "cursor"])]
         all: bool,
         /// Show how the query is executed instead of its results
@@ -201,10 +201,10 @@ enum Command {
         /// Insert a document if none matches
         #[arg(long, conflicts_with = "in_batches")]
         upsert: bool,
-        /// Maximum number of documents, taken in the order of their IDs; 0 for all that match, which must be at most
-        /// 4000
-        #[arg(long, value_name = "N", default_value_t = 0, conflicts_with = "in_batches")]
-        limit: u64,
+        /// Maximum number of documents, taken in the order of their IDs [default: all that match, which must be at
+        /// most 4000]
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "in_batches")]
+        limit: Option<u64>,
         /// Only if all these documents were last written at this revision
         #[arg(long, value_name = "REVISION", conflicts_with = "in_batches")]
         if_revision: Option<u64>,
@@ -260,10 +260,10 @@ enum Command {
         target: CollectionArg,
         /// Filter as JSON; {} for all documents
         filter: String,
-        /// Maximum number of documents, taken in the order of their IDs; 0 for all that match, which must be at most
-        /// 4000
-        #[arg(long, value_name = "N", default_value_t = 0, conflicts_with = "in_batches")]
-        limit: u64,
+        /// Maximum number of documents, taken in the order of their IDs [default: all that match, which must be at
+        /// most 4000]
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "in_batches")]
+        limit: Option<u64>,
         /// Only if all these documents were last written at this revision
         #[arg(long, value_name = "REVISION", conflicts_with = "in_batches")]
         if_revision: Option<u64>,
@@ -290,7 +290,7 @@ impl Doc {
                 let projection = projection.fields()?;
                 let document = read_at(target, at).await?.get_fields(&id, projection.only, projection.without).await?;
                 match raw {
-                    true => session.out.line(&document.json),
+                    true => session.out.json_text(&format!("{}\n", document.json)),
                     false => session.out.print(&object(&document), || lines_of(&document)),
                 }
             }
@@ -302,19 +302,21 @@ impl Doc {
                     .only(projection.only)
                     .without(projection.without);
                 let query = query.sort(parse_fields(&sort)?).with_related(related);
-                let from = query.clone().skip(skip).cursor(cursor.unwrap_or_default());
+                let paging = Paging { limit, cursor, all };
                 if raw || session.out.table.is_some() {
-                    return bulk::write(session, from, if all { bulk::Limit::All } else { limit.into() }).await;
+                    let query = query.skip(skip).cursor(paging.cursor.unwrap_or_default());
+                    return bulk::write(session, query, paging.limit).await;
                 }
-                let page = from.limit(limit.unwrap_or(bulk::PAGE));
+                let page_query = |PageRequest { limit, cursor }| {
+                    let skip = if cursor.is_empty() { skip } else { 0 };
+                    query.clone().limit(limit).skip(skip).cursor(cursor)
+                };
                 if explain {
-                    return explain::print(&session.out, &page.explain().await?.explanation, "documents");
+                    let explanation = page_query(paging.first_page()).explain().await?.explanation;
+                    return explain::print(&session.out, &explanation, "documents");
                 }
-                let Listing { items: found, next_cursor, revision } =
-                    fetch_listing(all, query.all(), page.page()).await?;
-                let items = found.iter().map(object).collect();
-                let rows = found.iter().map(row).collect();
-                session.out.list(&["id", "document", "changed", "owner"], List { items, rows, next_cursor, revision })
+                let columns = ["id", "document", "changed", "owner"];
+                paging.print(&session.out, &columns, |page| page_query(page).page(), object, row).await
             }
             Command::Count { target, filter, at } => {
                 let count = read_at(target, at).await?.count_text(input::mongosh("filter", &filter)?).await?;
@@ -333,6 +335,7 @@ impl Doc {
                 let filter = input::mongosh("filter", &filter)?;
                 let update = input::mongosh("update", &update)?;
                 let new_id = String::new();
+                let limit = limit.unwrap_or_default();
                 let modification = Modification { filter, update, upsert, new_id, limit, if_revision };
                 self::update(session, &write(target)?, modification, batches).await
             }
@@ -380,7 +383,7 @@ async fn delete(
     session: &Session,
     documents: &Documents,
     filter: String,
-    limit: u64,
+    limit: Option<u64>,
     if_revision: Option<u64>,
     batches: Batches,
 ) -> Result<(), Failure> {
@@ -388,7 +391,7 @@ async fn delete(
         let all = documents.in_batches_text(&filter)?.after(batches.after);
         return bulk::in_batches(session, "deleted", |progress| all.delete(progress)).await;
     }
-    let deleted = documents.delete_json(filter, limit, if_revision).await?;
+    let deleted = documents.delete_json(filter, limit.unwrap_or_default(), if_revision).await?;
     session.out.print(&json!({ "deleted": deleted }), || format!("{deleted} deleted"))
 }
 

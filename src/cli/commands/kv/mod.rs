@@ -10,9 +10,9 @@ mod transaction;
 
 use std::time::Duration;
 
-use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
-use meshstore_api::model::millis;
-use meshstore_client::{Condition, HistoryTarget, KeyFilter, Kv, Saved, Set, Value};
+use clap::{Args, Subcommand};
+use meshstore_api::model::{glob, millis};
+use meshstore_client::{Condition, HistoryTarget, KeyFilter, Kv, PageRequest, Saved, Set, Value};
 use serde_json::{json, value::RawValue};
 
 use crate::{
@@ -22,9 +22,9 @@ use crate::{
         at::At,
         keys::{DeleteArgs, KeySelector, KeysOnly, print_deleted},
         options::{LeaseArgs, duration},
-        paging::{Listing, fetch_listing},
+        paging::Paging,
     },
-    output::{self, List, Output},
+    output::{self, Output},
     session::Session,
 };
 
@@ -37,7 +37,7 @@ type Number = Box<RawValue>;
 #[derive(Args, Clone, Debug)]
 pub(crate) struct NamespaceArg {
     /// Namespace
-    #[arg(long, short, default_value = "default", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, short, default_value = "default")]
     namespace: String,
 }
 
@@ -190,8 +190,8 @@ pub(crate) enum Command {
             delete --prefix` or `--matching` is enough.\n\n\
             Examples:\n  \
             meshstore kv delete-many user:1 user:2 -n users\n  \
-            meshstore kv list 'user:*' -n users --all --null \\\n    \
-            | xargs -0 meshstore kv delete-many -n users")]
+            meshstore kv list 'user:*' -n users --null \\\n    \
+            | xargs -0 meshstore kv delete-many -n users --")]
     DeleteMany {
         /// Keys of the values, up to 1,024
         #[arg(required = true)]
@@ -204,24 +204,24 @@ pub(crate) enum Command {
     },
     /// List keys in sorted order
     #[command(after_help = "\
-            In a pattern, * matches any number of characters, and \\* an asterisk.\n\n\
+            A PATTERN without * is a prefix. In any other, * matches any number of characters, and \\* an asterisk.\n\n\
             Examples:\n  \
             meshstore kv list -n users\n  \
             meshstore kv list 'user:*' -n users --limit 10 --offset 20\n  \
-            meshstore kv list --all --json\n  \
-            meshstore kv list 'user:*' -n users --all --null \\\n    \
-            | xargs -0 meshstore kv get-many -n users\n\n\
+            meshstore kv list user: -n users --json\n  \
+            meshstore kv list 'user:*' -n users --null \\\n    \
+            | xargs -0 meshstore kv get-many -n users --\n\n\
             To delete them: meshstore kv delete --matching 'user:*' -n users")]
     List {
-        /// Only keys that match this pattern, such as 'user:*' [default: all keys]
+        /// Only keys with this prefix, or that match this pattern, such as 'user:*:draft' [default: all keys]
         #[arg(default_value = "", hide_default_value = true)]
         pattern: String,
         #[command(flatten)]
         target: NamespaceArg,
-        /// Maximum number of keys, 0 to 1000
-        #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(0..=1000))]
+        /// Maximum number of keys, 0 to 1000 [default: all; 100 in a table on a terminal]
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=1000))]
         #[arg(allow_negative_numbers = true)]
-        limit: u32,
+        limit: Option<u32>,
         /// Skip this many keys
         #[arg(long, value_name = "N", default_value_t = 0)]
         #[arg(allow_negative_numbers = true)]
@@ -229,7 +229,7 @@ pub(crate) enum Command {
         /// Continue after an earlier page, with the cursor that it printed
         #[arg(long, value_name = "CURSOR", conflicts_with = "offset")]
         cursor: Option<String>,
-        /// Return all keys instead of one page
+        /// List all keys, also in a table on a terminal
         #[arg(long, conflicts_with_all = ["limit", "offset", "cursor"])]
         all: bool,
         #[command(flatten)]
@@ -308,7 +308,7 @@ pub(crate) enum Command {
     #[command(after_help = "Examples:\n  meshstore kv clear -n users\n  meshstore kv clear --all-namespaces")]
     Clear {
         /// Namespace
-        #[arg(long, short, required_unless_present = "all_namespaces", value_parser = NonEmptyStringValueParser::new())]
+        #[arg(long, short, required_unless_present = "all_namespaces")]
         namespace: Option<String>,
         /// Clear all namespaces
         #[arg(long, conflicts_with = "namespace")]
@@ -394,8 +394,13 @@ impl Command {
             Self::SetMany(many) => many.run(session).await,
             Self::DeleteMany { keys, each, target } => batch::delete(session, &target, keys, each).await,
             Self::List { pattern, target, limit, offset, cursor, all, keys_only, at } => {
-                let filter = KeyFilter { pattern, limit: Some(limit), offset, cursor: cursor.unwrap_or_default() };
-                list(session, &target.reader_at(session, at).await?, filter, all, keys_only).await
+                let kv = target.reader_at(session, at).await?;
+                let pattern = glob::pattern_or_prefix(&pattern)?;
+                let fetch = |PageRequest { limit, cursor }| {
+                    let offset = if cursor.is_empty() { offset } else { 0 };
+                    kv.list(KeyFilter { pattern: pattern.clone(), limit: Some(limit), offset, cursor })
+                };
+                keys_only.print(out, &Paging { limit, cursor, all }, fetch).await
             }
             Self::Count { filter_args, target, at } => {
                 let kv = target.reader_at(session, at).await?;
@@ -491,18 +496,6 @@ async fn delete(
     };
     let text = if deleted { "deleted" } else { "there was nothing to delete" };
     session.out.print(&json!({ "deleted": deleted }), || text.into())
-}
-
-async fn list(session: &Session, kv: &Kv, filter: KeyFilter, all: bool, keys_only: KeysOnly) -> Result<(), Failure> {
-    let pattern = filter.pattern.clone();
-    let Listing { items: keys, next_cursor, revision } =
-        fetch_listing(all, kv.list_all(&pattern), kv.list(filter)).await?;
-    if keys_only.is_set() {
-        return keys_only.write(&session.out, keys.iter().map(String::as_str), &next_cursor);
-    }
-    let rows = keys.iter().map(|key| vec![output::key(key)]).collect();
-    let items = keys.into_iter().map(Into::into).collect();
-    session.out.list(&["key"], List { items, rows, next_cursor, revision })
 }
 
 fn print_saved(session: &Session, saved: Saved) -> Result<(), Failure> {

@@ -1,17 +1,16 @@
 //! `meshstore kv namespace`: manages namespaces, with their history depth and quotas.
 
 use clap::Subcommand;
+use futures_util::TryFutureExt;
+use meshstore_api::model::glob;
 use meshstore_client::{Namespace, NamespaceChange, NamespaceSettings, Page, PageRequest};
 use serde_json::{Value as Json, json};
 
 use super::index;
 use crate::{
     failure::Failure,
-    input::{
-        paging::{Listing, Paging},
-        sort_order,
-    },
-    output::{self, List, time},
+    input::{paging::Paging, sort_order},
+    output::{self, time},
     session::Session,
 };
 
@@ -86,9 +85,9 @@ pub(crate) enum Command {
         name: String,
     },
     /// List namespaces, sorted by name
-    #[command(after_help = "Examples:\n  meshstore kv namespace list --all\n  meshstore kv namespace list 'billing*'")]
+    #[command(after_help = "Examples:\n  meshstore kv namespace list\n  meshstore kv namespace list 'billing*'")]
     List {
-        /// Only matching names; * matches any characters
+        /// Only names with this prefix, or that match this pattern; * matches any characters
         pattern: Option<String>,
         #[command(flatten)]
         paging: Paging,
@@ -96,7 +95,7 @@ pub(crate) enum Command {
     /// Count namespaces
     #[command(after_help = "Example:\n  meshstore kv namespace count 'billing*'")]
     Count {
-        /// Only matching names; * matches any characters
+        /// Only names with this prefix, or that match this pattern; * matches any characters
         pattern: Option<String>,
     },
 }
@@ -128,20 +127,17 @@ impl Command {
             }
             Self::List { pattern, paging } => {
                 let namespaces = session.reader()?.namespaces();
-                let Listing { items: found, next_cursor, revision } = match pattern {
-                    None => paging.fetch(namespaces.list_all(), namespaces.list(paging.request())).await?,
-                    Some(pattern) => {
-                        let page = async { Ok(namespaces.matching(&pattern, paging.request()).await?.0) };
-                        paging.fetch(namespaces.all_matching(&pattern), page).await?
-                    }
+                let columns = ["name", "values", "bytes", "history", "limits"];
+                let Some(pattern) = pattern else {
+                    return paging.print(out, &columns, |page| namespaces.list(page), object, row).await;
                 };
-                let items = found.iter().map(object).collect();
-                let rows = found.iter().map(row).collect();
-                out.list(&["name", "values", "bytes", "history", "limits"], List { items, rows, next_cursor, revision })
+                let pattern = glob::pattern_or_prefix(&pattern)?;
+                let fetch = |page| namespaces.matching(&pattern, page).map_ok(|(page, _)| page);
+                paging.print(out, &columns, fetch, object, row).await
             }
             Self::Count { pattern } => {
                 let single_item = PageRequest { limit: 1, cursor: String::new() };
-                let pattern = pattern.unwrap_or_default();
+                let pattern = glob::pattern_or_prefix(&pattern.unwrap_or_default())?;
                 let (Page { revision, .. }, count) =
                     session.reader()?.namespaces().matching(&pattern, single_item).await?;
                 out.print(&json!({ "count": count, "revision": revision }), || count.to_string())

@@ -3,20 +3,14 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use meshstore_client::{Filter, Kv, KvQuery};
+use meshstore_client::{Filter, Kv, KvQuery, PageRequest};
 use serde::de::IgnoredAny;
 
 use super::{NamespaceArg, render};
 use crate::{
     failure::Failure,
-    input::{
-        self,
-        at::At,
-        condition,
-        paging::{Listing, fetch_listing},
-        sort_order,
-    },
-    output::{List, explain},
+    input::{self, at::At, condition, paging::Paging, sort_order},
+    output::explain,
     session::Session,
 };
 
@@ -89,17 +83,17 @@ pub(crate) struct Query {
     /// Fields to sort by, such as name,-age; a minus or `desc` means descending order [default: by key]
     #[arg(long, value_name = "FIELDS", default_value = "", hide_default_value = true, allow_hyphen_values = true)]
     sort: String,
-    /// Maximum number of values, 0 to 1000
-    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(0..=1000))]
+    /// Maximum number of values, 0 to 1000 [default: all; 100 in a table on a terminal]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=1000))]
     #[arg(allow_negative_numbers = true)]
-    limit: u32,
+    limit: Option<u32>,
     /// Skip this many values
     #[arg(long, value_name = "N", default_value_t = 0, allow_negative_numbers = true)]
     offset: u64,
     /// Continue after an earlier page, with the cursor that it printed
     #[arg(long, value_name = "CURSOR", conflicts_with = "offset")]
     cursor: Option<String>,
-    /// Return all values instead of one page
+    /// List all values, also in a table on a terminal
     #[arg(long, conflicts_with_all = ["limit", "offset", "cursor"])]
     all: bool,
     /// Show how the query is executed instead of its results
@@ -113,14 +107,15 @@ impl Query {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         let Self { filter_args, target, sort, limit, offset, cursor, all, explain, at } = self;
         let query = filter_args.query(&target.reader_at(session, at).await?)?.sort(sort_order::parse_fields(&sort)?);
-        let page: KvQuery = query.clone().limit(limit).offset(offset).cursor(cursor.unwrap_or_default());
+        let page_query = |PageRequest { limit, cursor }| {
+            let offset = if cursor.is_empty() { offset } else { 0 };
+            query.clone().limit(limit).offset(offset).cursor(cursor)
+        };
+        let paging = Paging { limit, cursor, all };
         if explain {
-            let explanation = page.explain().await?.explanation;
+            let explanation = page_query(paging.first_page()).explain().await?.explanation;
             return explain::print(&session.out, &explanation, "values");
         }
-        let Listing { items: entries, next_cursor, revision } = fetch_listing(all, query.all(), page.page()).await?;
-        let items = entries.iter().map(render::object).collect();
-        let rows = entries.iter().map(render::row).collect();
-        session.out.list(&render::COLUMNS, List { items, rows, next_cursor, revision })
+        paging.print(&session.out, &render::COLUMNS, |page| page_query(page).page(), render::object, render::row).await
     }
 }

@@ -10,11 +10,8 @@ use serde_json::{Value, json};
 use crate::{
     commands::message,
     failure::Failure,
-    input::{
-        options::duration,
-        paging::{Listing, Paging},
-    },
-    output::{self, List},
+    input::{options::duration, paging::Paging},
+    output::{self, List, pages::ListPrinter},
     session::Session,
 };
 
@@ -63,7 +60,7 @@ enum FullAction {
 
 impl Configure {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
-        let name = self.mailbox.map(super::non_empty_name).transpose()?.unwrap_or_default();
+        let name = self.mailbox.unwrap_or_default();
         session.out.written(session.writer()?.mailbox(name).configure(self.changes).await?)
     }
 }
@@ -124,12 +121,7 @@ fn discarded_text(discarded: &DiscardedMail) -> String {
 
 pub(super) async fn list(session: &Session, prefix: &str, paging: &Paging) -> Result<(), Failure> {
     let mailboxes = session.reader()?.mailboxes();
-    let Listing { items: found, next_cursor, revision } =
-        paging.fetch(mailboxes.list_all(prefix), mailboxes.list(prefix, paging.request())).await?;
-    let items = found.iter().map(status_object).collect();
-    session
-        .out
-        .list(&STATUS_COLUMNS, List { items, rows: found.iter().map(status_row).collect(), next_cursor, revision })
+    paging.print(&session.out, &STATUS_COLUMNS, |page| mailboxes.list(prefix, page), status_object, status_row).await
 }
 
 pub(super) async fn show(session: &Session, name: String) -> Result<(), Failure> {
@@ -166,13 +158,16 @@ pub(super) async fn show(session: &Session, name: String) -> Result<(), Failure>
 
 pub(super) async fn dead_letters(session: &Session, name: String, paging: &Paging) -> Result<(), Failure> {
     let mailbox = session.reader()?.mailbox(name);
-    let Listing { items: found, next_cursor, revision } =
-        paging.fetch(mailbox.all_dead_letters(), mailbox.dead_letters(paging.request())).await?;
-    let mut columns = vec!["id", "from", "deliveries", "reason", "content"];
-    let mut rows: Vec<_> = found.iter().map(dead_letter_row).collect();
-    message::envelope::add_column(&mut columns, &mut rows, found.iter().map(|letter| &letter.stored.value.envelope));
-    let items = found.iter().map(dead_letter_object).collect();
-    session.out.list(&columns, List { items, rows, next_cursor, revision })
+    let mut pages = paging.pages(&session.out, |page| mailbox.dead_letters(page));
+    let mut printer = ListPrinter::new(&session.out);
+    while let Some(page) = pages.next().await? {
+        let mut columns = vec!["id", "from", "deliveries", "reason", "content"];
+        let mut list = List::of(&page, dead_letter_object, dead_letter_row);
+        let envelopes = page.items.iter().map(|letter| &letter.stored.value.envelope);
+        message::envelope::add_column(&mut columns, &mut list.rows, envelopes);
+        printer.print(&columns, list)?;
+    }
+    printer.finish()
 }
 
 fn dead_letter_object(DeadLetter { stored, delivery_count, reason }: &DeadLetter) -> Value {

@@ -5,12 +5,7 @@ use meshstore_api::limits;
 use meshstore_client::mailbox::Subscription;
 use serde_json::{Value, json};
 
-use crate::{
-    failure::Failure,
-    input::paging::{Listing, Paging},
-    output::{self, List},
-    session::Session,
-};
+use crate::{failure::Failure, input::paging::Paging, output, session::Session};
 
 #[derive(Args, Debug)]
 pub(crate) struct Subscribe {
@@ -38,11 +33,8 @@ impl Subscribe {
 /// Lists the subscriptions of a mailbox, or of all mailboxes if `name` is empty.
 pub(super) async fn list(session: &Session, name: String, paging: &Paging) -> Result<(), Failure> {
     let mailbox = session.reader()?.mailbox(name);
-    let Listing { items: found, next_cursor, revision } =
-        paging.fetch(mailbox.all_subscriptions(), mailbox.subscriptions(paging.request())).await?;
-    let items = found.iter().map(object).collect();
-    let rows = found.iter().map(row).collect();
-    session.out.list(&["mailbox", "subject", "lease", "max pending"], List { items, rows, next_cursor, revision })
+    let columns = ["mailbox", "subject", "lease", "max pending"];
+    paging.print(&session.out, &columns, |page| mailbox.subscriptions(page), object, row).await
 }
 
 fn lease(subscription: &Subscription) -> Option<u64> {

@@ -118,7 +118,10 @@ impl Inspect {
                 }
                 out.print(&json, || render::topology_text(&snapshot) + &presence::failures_text(&failures))
             }
-            Self::Export { mesh } => out.line(&file::write(&topology.show(&id_of(&mesh).await?).await?)?),
+            Self::Export { mesh } => {
+                let json = file::write(&topology.show(&id_of(&mesh).await?).await?)?;
+                out.json_text(&format!("{json}\n"))
+            }
             Self::History { since, last, paging } => history(session, &topology, since, last, paging).await,
             Self::Diff { from, to } => print_plan(session, &topology, &topology.diff(from, to).await?).await,
             Self::Converged { mesh, within, revision } => {
@@ -138,18 +141,16 @@ async fn history(
     paging: Paging,
 ) -> Result<(), Failure> {
     let mut entries = Vec::new();
-    let mut page = paging.request();
-    let next_cursor = loop {
-        let found = topology.history(since, page.clone()).await?;
-        entries.extend(found.items);
+    let paging = if last.is_some() { paging.without_default_limit() } else { paging };
+    let mut pages = paging.pages(&session.out, |page| topology.history(since, page));
+    let mut next_cursor = String::new();
+    while let Some(page) = pages.next().await? {
+        entries.extend(page.items);
         if let Some(last) = last {
             entries.drain(..entries.len().saturating_sub(last));
         }
-        page.cursor = found.next_cursor;
-        if !(paging.all || last.is_some()) || page.cursor.is_empty() {
-            break page.cursor;
-        }
-    };
+        next_cursor = page.next_cursor;
+    }
     let items: Vec<_> = entries.iter().map(render::entry_json).collect();
     session.out.print(&json!({ "items": items, "next_cursor": next_cursor }), || {
         let names = render::names(&entries);

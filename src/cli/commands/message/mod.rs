@@ -14,13 +14,8 @@ use serde_json::{Map, Value};
 
 use crate::{
     failure::Failure,
-    input::{
-        self,
-        options::point_in_time,
-        paging::{Listing, Paging},
-        pipe,
-    },
-    output::{self, List},
+    input::{self, options::point_in_time, paging::Paging, pipe},
+    output::{self, List, pages::ListPrinter},
     session::Session,
 };
 
@@ -41,13 +36,13 @@ pub(crate) enum Command {
         /// Print only the content, exactly as it was stored
         #[arg(long, conflicts_with_all = ["json", "output"])]
         raw: bool,
-        /// Write the content to this file, which appears only when it is complete; - is standard output
+        /// Write the content to this new file, which appears only when it is complete; - is standard output
         #[arg(long, value_name = "FILE")]
         output: Option<PathBuf>,
     },
     /// List messages, ordered by timestamp, then by id
     #[command(
-        after_help = "Examples:\n  meshstore message list\n  meshstore message list --to node-2 --since 1700000000\n  meshstore message list --from node-1 --to node-2 --all --json"
+        after_help = "Examples:\n  meshstore message list\n  meshstore message list --to node-2 --since 1700000000\n  meshstore message list --from node-1 --to node-2 --json"
     )]
     List(ListArguments),
     /// Delete a message
@@ -170,13 +165,15 @@ impl ListArguments {
         let Self { from, to, since, until, paging } = self;
         let filter = MessageFilter { from, to, since, until };
         let messages = session.reader()?.messages();
-        let Listing { items: found, next_cursor, revision } =
-            paging.fetch(messages.list_all(filter.clone()), messages.list(filter, paging.request())).await?;
-        let items = found.iter().map(object).collect();
-        let mut columns = vec!["timestamp", "id", "from", "to", "content", "revision"];
-        let mut rows: Vec<_> = found.iter().map(row).collect();
-        envelope::add_column(&mut columns, &mut rows, found.iter().map(|stored| &stored.value.envelope));
-        session.out.list(&columns, List { items, rows, next_cursor, revision })
+        let mut pages = paging.pages(&session.out, |page| messages.list(filter.clone(), page));
+        let mut printer = ListPrinter::new(&session.out);
+        while let Some(page) = pages.next().await? {
+            let mut columns = vec!["timestamp", "id", "from", "to", "content", "revision"];
+            let mut list = List::of(&page, object, row);
+            envelope::add_column(&mut columns, &mut list.rows, page.items.iter().map(|stored| &stored.value.envelope));
+            printer.print(&columns, list)?;
+        }
+        printer.finish()
     }
 }
 

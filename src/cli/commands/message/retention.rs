@@ -9,11 +9,8 @@ use serde_json::{Map, Value};
 
 use crate::{
     failure::Failure,
-    input::{
-        options,
-        paging::{Listing, Paging},
-    },
-    output::{self, List},
+    input::{options, paging::Paging},
+    output,
     session::Session,
 };
 
@@ -75,16 +72,9 @@ impl Command {
             }
             Self::List(paging) => {
                 let rules = session.reader()?.retention();
-                let Listing { items: found, next_cursor, revision } =
-                    paging.fetch(rules.list_all(), rules.list(paging.request())).await?;
-                let items = found.iter().map(|(mailbox, stored)| object(mailbox, stored)).collect();
-                let list = List {
-                    items,
-                    rows: found.iter().map(|(mailbox, stored)| row(mailbox, stored)).collect(),
-                    next_cursor,
-                    revision,
-                };
-                out.list(&["receiver", "max age", "max count", "revision"], list)
+                let columns = ["receiver", "max age", "max count", "revision"];
+                let object = |(mailbox, stored): &(String, Stored<Retention>)| object(mailbox, stored);
+                paging.print(out, &columns, |page| rules.list(page), object, row).await
             }
             Self::Delete(mailbox) => {
                 out.written(session.writer()?.retention().delete(mailbox.mailbox.as_deref()).await?)
@@ -121,7 +111,7 @@ fn text(mailbox: &str, stored: &Stored<Retention>) -> String {
     output::fields(&lines)
 }
 
-fn row(mailbox: &str, stored: &Stored<Retention>) -> Vec<String> {
+fn row((mailbox, stored): &(String, Stored<Retention>)) -> Vec<String> {
     let Retention { max_age_ms, max_count } = stored.value;
     vec![output::cell(&name(mailbox)), age(max_age_ms), count(max_count), stored.mod_revision.to_string()]
 }

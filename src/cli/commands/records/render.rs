@@ -1,14 +1,14 @@
 //! Prints the records of a [`Keyspace`] as text, tables and JSON.
 
 use bytes::Bytes;
-use meshstore_client::{Json, Stored};
+use meshstore_client::{Json, Page, PageRequest, Stored};
 use serde_json::{Map, Value};
 
 use super::Keyspace;
 use crate::{
     failure::Failure,
-    input::paging::Listing,
-    output::{self, List, Output},
+    input::paging::Paging,
+    output::{self, Output},
 };
 
 /// The value of a record: bytes or JSON.
@@ -60,13 +60,17 @@ pub(super) fn record<K: Keyspace>(out: &Output, key: &str, stored: &Stored<K::Va
     })
 }
 
-pub(crate) fn list<K: Keyspace>(out: &Output, listing: Listing<(String, Stored<K::Value>)>) -> Result<(), Failure> {
-    let Listing { items: records, next_cursor, revision } = listing;
-    let items = records.iter().map(|(key, stored)| object::<K>(key, stored)).collect();
-    let rows = records.iter().map(|(key, stored)| row(key, stored)).collect();
+pub(crate) async fn list<K: Keyspace, R>(
+    out: &Output,
+    paging: &Paging,
+    fetch: impl Fn(PageRequest) -> R,
+) -> Result<(), Failure>
+where
+    R: Future<Output = meshstore_api::Result<Page<(String, Stored<K::Value>)>>>,
+{
     let key_column = K::NAMES.key_field.replace('_', " ");
     let columns = [&key_column, K::NAMES.value_field, "version", "revision", "updated"];
-    out.list(&columns, List { items, rows, next_cursor, revision })
+    paging.print(out, &columns, fetch, |(key, stored)| object::<K>(key, stored), |(key, stored)| row(key, stored)).await
 }
 
 pub(crate) fn object<K: Keyspace>(key: &str, stored: &Stored<K::Value>) -> Value {

@@ -117,7 +117,7 @@ fn retire(out: &Output, dir: &Path) -> Result<(), Failure> {
         _ => format!(
             "ca.crt now has only the new CA\n\
              Next: check with `meshstore doctor --ca {}` that every node has its new certificate. Then copy ca.crt to all nodes and clients",
-            shell_quote(&dir.join(CA_CERT))
+            shell_quote(dir.join(CA_CERT))
         ),
     })
 }

@@ -34,6 +34,9 @@ macro_rules! registry_tests {
             a_review_is_decided_by_its_reviewers,
             the_submitter_can_withdraw_a_contract,
             the_author_of_a_contract_cannot_override_a_rejection,
+            a_review_decides_only_the_version_that_was_read,
+            an_approval_request_is_for_one_version,
+            the_baseline_is_never_a_rejected_version,
             a_retired_contract_frees_its_name,
             contracts_follow_the_defaults_of_the_registry,
             contracts_of_all_versions_round_trip,
@@ -362,23 +365,35 @@ async fn a_review_is_decided_by_its_reviewers(registry: &Registry) {
     let own = acting_as("eve").approvals().create_request(&id, vec!["eve".into()], "").await.unwrap();
     acting_as("eve").approvals().approve(&own.id, "").await.unwrap();
     assert_eq!(registry.contracts().get(&id).await.unwrap().unwrap().status, ContractStatus::PendingReview);
-    let reported =
-        refused(acting_as("eve").contracts().act(&id, ContractAction::Approve { feedback: feedback("") })).await;
+    let reported = refused(
+        acting_as("eve")
+            .contracts()
+            .act(&id, ContractAction::Approve { version: String::new(), feedback: feedback("") }),
+    )
+    .await;
     assert!(matches!(&reported, Error::PermissionDenied(reason) if reason.contains("linus")), "{reported}");
     assert!(matches!(
-        refused(acting_as("linus").contracts().act(&id, ContractAction::Reject { feedback: feedback(" ") })).await,
+        refused(
+            acting_as("linus")
+                .contracts()
+                .act(&id, ContractAction::Reject { version: String::new(), feedback: feedback(" ") })
+        )
+        .await,
         Error::InvalidArgument { .. }
     ));
     let back = acting_as("linus")
         .contracts()
-        .act(&id, ContractAction::Reject { feedback: feedback("no owner") })
+        .act(&id, ContractAction::Reject { version: String::new(), feedback: feedback("no owner") })
         .await
         .unwrap();
     assert_eq!((back.status, back.review.unwrap().feedback.as_str()), (ContractStatus::Draft, "no owner"));
     // If the team is named as reviewer, any of its members can approve.
     acting_as("ada").contracts().act(&id, submit(&[&format!("{id} team")])).await.unwrap();
-    let done =
-        acting_as("grace").contracts().act(&id, ContractAction::Approve { feedback: feedback("") }).await.unwrap();
+    let done = acting_as("grace")
+        .contracts()
+        .act(&id, ContractAction::Approve { version: String::new(), feedback: feedback("") })
+        .await
+        .unwrap();
     assert_eq!((done.status, done.review.unwrap().decided_by.as_str()), (ContractStatus::Active, "grace"));
 }
 
@@ -400,7 +415,11 @@ async fn the_submitter_can_withdraw_a_contract(registry: &Registry) {
 
     // Withdrawing a later submission does not undo an earlier rejection.
     acting_as("ada").contracts().act(&id, submit("linus")).await.unwrap();
-    acting_as("linus").contracts().act(&id, ContractAction::Reject { feedback: "no".into() }).await.unwrap();
+    acting_as("linus")
+        .contracts()
+        .act(&id, ContractAction::Reject { version: String::new(), feedback: "no".into() })
+        .await
+        .unwrap();
     acting_as("ada").contracts().act(&id, submit("bob")).await.unwrap();
     acting_as("ada").contracts().act(&id, draft()).await.unwrap();
     let active = ContractAction::SetStatus(ContractStatus::Active);
@@ -422,8 +441,8 @@ async fn the_author_of_a_contract_cannot_override_a_rejection(registry: &Registr
         reviewers: to.iter().map(ToString::to_string).collect(),
         message: String::new(),
     };
-    let reject = || ContractAction::Reject { feedback: "no".into() };
-    let approve = || ContractAction::Approve { feedback: String::new() };
+    let reject = || ContractAction::Reject { version: String::new(), feedback: "no".into() };
+    let approve = || ContractAction::Approve { version: String::new(), feedback: String::new() };
     let refused_as = async |by: &str, action: ContractAction| refused(acting_as(by).contracts().act(&id, action)).await;
     acting_as("ada").contracts().act(&id, submit(&["linus"])).await.unwrap();
     acting_as("linus").contracts().act(&id, reject()).await.unwrap();
@@ -457,6 +476,89 @@ async fn the_author_of_a_contract_cannot_override_a_rejection(registry: &Registr
     let set = || ContractAction::SetStatus(ContractStatus::Active);
     assert!(matches!(refused(acting_as("ada").contracts().act(&id, set())).await, Error::Refused(_)));
     acting_as("linus").contracts().act(&id, set()).await.unwrap();
+}
+
+/// Pushes a version with a status, whose only fields are the key and `name`. Another name makes it a breaking change.
+async fn push_with_field(registry: &Registry, id: &str, version: &str, status: &str, name: &str) -> Contract {
+    let mut next = contract(id, version, json!([number(), field(name, "string")]));
+    next["status"] = status.into();
+    registry.contracts().push(&next.to_string(), Push { allow_breaking: true, ..Push::default() }).await.unwrap();
+    registry.contracts().get(id).await.unwrap().unwrap()
+}
+
+fn submit_to_linus() -> ContractAction {
+    ContractAction::Submit { reviewers: vec!["linus".into()], message: String::new() }
+}
+
+async fn a_review_decides_only_the_version_that_was_read(registry: &Registry) {
+    let id = unique("swapped");
+    let ada = registry.clone().acting_as("ada");
+    let linus = registry.clone().acting_as("linus");
+    let approve = |version: &str| ContractAction::Approve { version: version.into(), feedback: String::new() };
+    push_with_field(&ada, &id, "2.0.1", "draft", "a").await;
+    ada.contracts().act(&id, submit_to_linus()).await.unwrap();
+    ada.contracts().act(&id, ContractAction::SetStatus(ContractStatus::Draft)).await.unwrap();
+    push_with_field(&ada, &id, "3.0.0", "draft", "b").await;
+    let waiting = ada.contracts().act(&id, submit_to_linus()).await.unwrap();
+
+    let reject = ContractAction::Reject { version: "2.0.1".into(), feedback: "no".into() };
+    for outdated in [approve("2.0.1"), approve(""), reject] {
+        let error = refused(linus.contracts().act(&id, outdated)).await;
+        assert!(matches!(&error, Error::Refused(reason) if reason.contains("--version 3.0.0")), "{error}");
+    }
+    assert_eq!(registry.contracts().get(&id).await.unwrap(), Some(waiting));
+    assert_eq!(linus.contracts().act(&id, approve("3.0.0")).await.unwrap().status, ContractStatus::Active);
+
+    let next = push_with_field(&ada, &id, "4.0.0", "active", "c").await;
+    assert_eq!(next.review.unwrap().version, "3.0.0");
+}
+
+async fn an_approval_request_is_for_one_version(registry: &Registry) {
+    let id = unique("outdated");
+    let acting_as = |by: &str| registry.clone().acting_as(by);
+    let ask = async || registry.approvals().create_request(&id, vec!["linus,grace".into()], "").await.unwrap();
+    let current = async || registry.contracts().get(&id).await.unwrap().unwrap();
+    push_with_field(registry, &id, "1.0.0", "draft", "a").await;
+    let old = ask().await;
+    assert_eq!(old.contract_version, "1.0.0");
+    acting_as("linus").approvals().approve(&old.id, "").await.unwrap();
+    let pushed = push_with_field(registry, &id, "3.0.0", "draft", "b").await;
+
+    assert!(matches!(refused(acting_as("grace").approvals().approve(&old.id, "")).await, Error::Refused(_)));
+    let closed = acting_as("grace").approvals().reject(&old.id, "outdated").await.unwrap();
+    assert_eq!((closed.status, closed.approvals.len()), (ApprovalStatus::Rejected, 1));
+    assert_eq!(current().await, pushed);
+
+    let new = ask().await;
+    acting_as("grace").approvals().approve(&new.id, "").await.unwrap();
+    assert_eq!(current().await.status, ContractStatus::Draft);
+    acting_as("linus").approvals().approve(&new.id, "").await.unwrap();
+    assert_eq!(current().await.status, ContractStatus::Active);
+}
+
+async fn the_baseline_is_never_a_rejected_version(registry: &Registry) {
+    let linus = registry.clone().acting_as("linus");
+    let reject = async |id: &str| {
+        let request = registry.approvals().create_request(id, vec!["linus".into()], "").await.unwrap();
+        linus.approvals().reject(&request.id, "no").await.unwrap();
+    };
+    let id = unique("baseline");
+    assert_eq!(push_with_field(registry, &id, "1.0.0", "draft", "a").await.baseline, "");
+    assert_eq!(push_with_field(registry, &id, "2.0.0", "draft", "b").await.baseline, "1.0.0");
+    reject(&id).await;
+    assert_eq!(push_with_field(registry, &id, "2.0.1", "draft", "b").await.baseline, "1.0.0");
+    registry.contracts().act(&id, submit_to_linus()).await.unwrap();
+    let approve = ContractAction::Approve { version: "2.0.1".into(), feedback: String::new() };
+    assert_eq!(linus.contracts().act(&id, approve).await.unwrap().baseline, "1.0.0");
+
+    assert_eq!(push_with_field(registry, &id, "3.0.0", "active", "c").await.baseline, "2.0.1");
+    reject(&id).await;
+    assert_eq!(push_with_field(registry, &id, "3.0.1", "active", "c").await.baseline, "2.0.1");
+
+    let id = unique("baseline");
+    push_with_field(registry, &id, "1.0.0", "draft", "a").await;
+    reject(&id).await;
+    assert_eq!(push_with_field(registry, &id, "1.0.1", "draft", "a").await.baseline, "");
 }
 
 async fn a_retired_contract_frees_its_name(registry: &Registry) {

@@ -13,7 +13,7 @@ use super::{
     Stamp, catalog, compare,
     contract::{NewVersion, set, write, write_version},
     odcs::Odcs,
-    review,
+    review::{self, Verdict},
     store::UnitOfWork,
     version::{bump_version, version_id},
 };
@@ -61,10 +61,12 @@ fn change(work: &mut UnitOfWork<'_>, stamp: &Stamp, contract: &mut Contract, act
             contract::set_status(contract, *status);
         }
         ContractAction::Submit { reviewers, message } => review::submit(stamp, contract, reviewers, message)?,
-        ContractAction::Approve { feedback } => review::decide(work, stamp, contract, true, feedback)?,
-        ContractAction::Reject { feedback } => {
+        ContractAction::Approve { version, feedback } => {
+            review::decide(work, stamp, contract, Verdict { version, approved: true, feedback })?;
+        }
+        ContractAction::Reject { version, feedback } => {
             check_text("feedback", feedback)?;
-            review::decide(work, stamp, contract, false, feedback)?;
+            review::decide(work, stamp, contract, Verdict { version, approved: false, feedback })?;
         }
         ContractAction::Deprecate { reason, replacement } => deprecate(work, stamp, contract, reason, replacement)?,
         ContractAction::SetCompatibility(compatibility) => contract.compatibility = *compatibility,
@@ -158,6 +160,7 @@ fn roll_back(
     set(&mut document, "version", bump_version(&contract.version, bump));
     let notes = format!("back to {version}: {reason}");
     let entries = catalog::ids(contract);
+    review::advance_baseline(contract);
     let next = NewVersion { document, bump: Some(bump), notes: &notes, is_breaking, changes };
     write_version(work, stamp, contract, entries, next)?;
     Ok(true)

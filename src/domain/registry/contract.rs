@@ -263,6 +263,7 @@ fn update(
     let is_breaking = check_breaking(&changes, options.allow_breaking)?;
     let mut document = document.clone();
     let bump = next_version(&mut document, &id, &before, options.bump, is_breaking)?;
+    review::advance_baseline(&mut contract);
     if let Some(status) = status(&document) {
         contract.status = status;
     }

@@ -57,6 +57,10 @@ trait Item: Serialize + DeserializeOwned {
     fn contract(&self) -> &str;
     /// Checks a new item, and sets the members that the registry controls.
     fn initialize(&mut self, stamp: &Stamp) -> Result<()>;
+    /// Checks a new item against its contract, and sets the members that come from there.
+    fn attach(&mut self, _contract: &Contract) -> Result<()> {
+        Ok(())
+    }
 }
 
 /// An action on an item.
@@ -84,7 +88,8 @@ fn create_typed<T: Item>(view: &View, stamp: &Stamp, json: &str) -> Result<(Opti
     let mut item: T = parse_strict(json)?;
     item.initialize(stamp)?;
     UnitOfWork::run(view, |work| {
-        let _: Contract = work.existing(Repository::Contracts, item.contract())?;
+        let contract: Contract = work.existing(Repository::Contracts, item.contract())?;
+        item.attach(&contract)?;
         work.put_first(T::REPOSITORY, &stamp.id, None, &item)?;
         written(&item)
     })
@@ -140,11 +145,7 @@ pub fn apply_action(
         Repository::Comments => apply_typed::<Comment, CommentAction>(view, stamp, id, action, |_, _| Ok(())),
         Repository::Approvals => {
             apply_typed::<ApprovalRequest, ApprovalAction>(view, stamp, id, action, |work, request| {
-                match request.status {
-                    ApprovalStatus::Approved => review::activate(work, stamp, request),
-                    ApprovalStatus::Rejected => review::record_rejection(work, stamp, request),
-                    ApprovalStatus::Pending => Ok(()),
-                }
+                review::follow_request(work, stamp, request)
             })
         }
         _ => Err(Error::Refused(format!("there are no actions for {repository}: they stay as they are"))),
@@ -375,6 +376,18 @@ impl Item for ApprovalRequest {
         self.completed_at_ms = None;
         self.approvals.clear();
         self.rejections.clear();
+        Ok(())
+    }
+
+    fn attach(&mut self, contract: &Contract) -> Result<()> {
+        let Contract { id, version, .. } = contract;
+        if !self.contract_version.is_empty() && self.contract_version != *version {
+            let named = &self.contract_version;
+            return Err(Error::Refused(format!(
+                "the contract {id} is at version {version}, not {named}: only its current version can be approved"
+            )));
+        }
+        self.contract_version.clone_from(version);
         Ok(())
     }
 }

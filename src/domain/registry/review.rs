@@ -1,15 +1,15 @@
 //! Reviews of contracts, which any one of the reviewers decides, and approval requests, which need all approvers to
 //! agree.
 //!
+//! Each is for one version, and never decides another: an approval is for what the reviewer saw.
+//!
 //! The authors of a contract cannot overrule a rejection. A rejected contract becomes active only if a non-author or the
 //! rejector approves it. This holds for every way of activating it. Authors are those who made the current version or submitted
 //! it for review.
 
-use std::mem::take;
-
 use meshstore_api::{
     Error, Result,
-    model::registry::{ApprovalRequest, Contract, ContractStatus, ContractVersion, Repository, Review},
+    model::registry::{ApprovalRequest, ApprovalStatus, Contract, ContractStatus, ContractVersion, Repository, Review},
 };
 
 use super::{
@@ -28,6 +28,20 @@ fn rejected_by(contract: &Contract) -> Option<&str> {
     let review = contract.review.as_ref().filter(|review| !review.approved)?;
     let rejector = if review.decided_by.is_empty() { &review.rejected_by } else { &review.decided_by };
     Some(rejector.as_str()).filter(|rejector| !rejector.is_empty())
+}
+
+/// Makes the current version the baseline for the next one, if reviewers may take its content for granted.
+pub(super) fn advance_baseline(contract: &mut Contract) {
+    let is_rejected = rejected_by(contract).is_some();
+    let is_accepted = match contract.status {
+        ContractStatus::Active | ContractStatus::Deprecated => {
+            !is_rejected || contract.review.as_ref().is_some_and(|review| review.version != contract.version)
+        }
+        _ => !is_rejected && contract.baseline.is_empty(),
+    };
+    if is_accepted {
+        contract.baseline.clone_from(&contract.version);
+    }
 }
 
 /// Checks a change of the status without a review. Errors: `Refused` if a rejected contract would become active.
@@ -92,7 +106,11 @@ pub(super) fn submit(stamp: &Stamp, contract: &mut Contract, reviewers: &[String
         return Err(Error::invalid("reviewers", &stamp.by, rule));
     }
     contract::set_status(contract, ContractStatus::PendingReview);
+    if contract.first_submitted.is_empty() {
+        contract.first_submitted.clone_from(&contract.version);
+    }
     contract.review = Some(Review {
+        version: contract.version.clone(),
         reviewers,
         submitted_by: stamp.by.clone(),
         submitted_at_ms: stamp.now_ms,
@@ -112,14 +130,35 @@ fn is_author(work: &mut UnitOfWork<'_>, contract: &Contract, principal: &str) ->
     Ok(work.get::<ContractVersion>(Repository::Versions, &id)?.is_some_and(|version| version.created_by == principal))
 }
 
+/// A reviewer's decision.
+#[derive(Clone, Copy)]
+pub(super) struct Verdict<'v> {
+    /// The version that the reviewer has read; empty if they name none.
+    pub(super) version: &'v str,
+    pub(super) approved: bool,
+    pub(super) feedback: &'v str,
+}
+
+/// Checks that a reviewer can only mean the version that is under review. Errors: `Refused`.
+fn check_reviewed_version(contract: &Contract, named: &str) -> Result<()> {
+    let Contract { id, version, first_submitted, .. } = contract;
+    let problem = match named {
+        "" if first_submitted.is_empty() || first_submitted == version => return Ok(()),
+        "" => format!("several versions of the contract {id} were submitted, and {version} is under review now"),
+        named if named == version => return Ok(()),
+        named => format!("version {version} of the contract {id} is under review, not {named}"),
+    };
+    Err(Error::Refused(format!("{problem}: read it, and name it in your decision (`--version {version}`)")))
+}
+
 /// Approves or rejects a contract under review. Errors: `InvalidArgument`; `Refused`; `PermissionDenied`.
 pub(super) fn decide(
     work: &mut UnitOfWork<'_>,
     stamp: &Stamp,
     contract: &mut Contract,
-    approved: bool,
-    feedback: &str,
+    verdict: Verdict<'_>,
 ) -> Result<()> {
+    let Verdict { version, approved, feedback } = verdict;
     check::check_length("feedback", feedback.len(), TEXT_BYTES)?;
     let id = contract.id.clone();
     let by = &stamp.by;
@@ -128,12 +167,11 @@ pub(super) fn decide(
     let is_member = members.iter().any(|member| text(member, "username") == by);
     let overruled = rejected_by(contract).filter(|rejector| approved && *rejector != by).map(str::to_owned);
     let is_author = overruled.is_some() && is_author(work, contract, by)?;
-    let owner = contract.owner.clone();
-    let review = match &mut contract.review {
+    let review = match &contract.review {
         Some(review) if contract.status == ContractStatus::PendingReview => review,
         _ => return Err(Error::Refused(format!("the contract {id} is not being reviewed"))),
     };
-    let is_caller = |reviewer: &String| reviewer == by || (is_member && *reviewer == owner);
+    let is_caller = |reviewer: &String| reviewer == by || (is_member && *reviewer == contract.owner);
     if !review.reviewers.iter().any(is_caller) {
         let reviewers = review.reviewers.join(", ");
         return Err(Error::PermissionDenied(format!(
@@ -143,14 +181,16 @@ pub(super) fn decide(
     if let Some(rejector) = overruled.filter(|_| is_author) {
         return Err(self_approval_error(&rejector, by, &id));
     }
-    *review = Review {
+    check_reviewed_version(contract, version)?;
+    contract.review = Some(Review {
+        version: contract.version.clone(),
         decided_by: by.clone(),
         decided_at_ms: stamp.now_ms,
         approved,
         feedback: feedback.into(),
         rejected_by: String::new(),
-        ..take(review)
-    };
+        ..review.clone()
+    });
     contract::set_status(contract, if approved { ContractStatus::Active } else { ContractStatus::Draft });
     Ok(())
 }
@@ -162,8 +202,10 @@ fn self_approval_error(rejected_by: &str, principal: &str, id: &str) -> Error {
 }
 
 /// Represents the decision on an approval request as a review.
-fn to_review(stamp: &Stamp, request: &ApprovalRequest, approved: bool, feedback: &str) -> Review {
+fn to_review(stamp: &Stamp, request: &ApprovalRequest, verdict: Verdict<'_>) -> Review {
+    let Verdict { version, approved, feedback } = verdict;
     Review {
+        version: version.into(),
         reviewers: request.approvers.clone(),
         submitted_by: request.requested_by.clone(),
         submitted_at_ms: request.created_at_ms,
@@ -176,13 +218,40 @@ fn to_review(stamp: &Stamp, request: &ApprovalRequest, approved: bool, feedback:
     }
 }
 
+/// Whether a request is for the current version of its contract. One that names no version is for the version that was current
+/// when it was made.
+fn is_current(work: &mut UnitOfWork<'_>, contract: &Contract, request: &ApprovalRequest) -> Result<bool> {
+    if !request.contract_version.is_empty() {
+        return Ok(request.contract_version == contract.version);
+    }
+    let current: ContractVersion = work.existing(Repository::Versions, &version_id(&contract.id, &contract.version))?;
+    Ok(current.created_at_ms <= request.created_at_ms)
+}
+
+/// Carries an approver's decision on a request over to its contract. A request for an earlier version can only be rejected, which
+/// closes it and leaves the contract as it is.
+///
+/// Errors: `Refused` for an approval of an earlier version; those of [`activate`].
+pub(super) fn follow_request(work: &mut UnitOfWork<'_>, stamp: &Stamp, request: &ApprovalRequest) -> Result<()> {
+    let contract: Contract = work.existing(Repository::Contracts, &request.contract_id)?;
+    match (request.status, is_current(work, &contract, request)?) {
+        (ApprovalStatus::Approved, true) => activate(work, stamp, request, contract),
+        (ApprovalStatus::Rejected, true) => record_rejection(work, stamp, request, contract),
+        (ApprovalStatus::Pending, true) | (ApprovalStatus::Rejected, false) => Ok(()),
+        (ApprovalStatus::Pending | ApprovalStatus::Approved, false) => Err(Error::Refused(format!(
+            "the request {} is for an earlier version of the contract {}: {} needs a new request, and this one can only be \
+             rejected",
+            request.id, contract.id, contract.version
+        ))),
+    }
+}
+
 /// Activates a contract after all approvers have agreed, if its status allows that.
 ///
 /// Errors: `PermissionDenied` if the contract was rejected, and only its authors have approved it since.
-pub(super) fn activate(work: &mut UnitOfWork<'_>, stamp: &Stamp, request: &ApprovalRequest) -> Result<()> {
-    let mut contract: Contract = work.existing(Repository::Contracts, &request.contract_id)?;
+fn activate(work: &mut UnitOfWork<'_>, stamp: &Stamp, request: &ApprovalRequest, mut contract: Contract) -> Result<()> {
     // A contract under review is left to its reviewers.
-    if contract.status == ContractStatus::Active
+    if (contract.status == ContractStatus::Active && rejected_by(&contract).is_none())
         || contract::check_transition(&contract, ContractStatus::Active).is_err()
     {
         return Ok(());
@@ -198,20 +267,26 @@ pub(super) fn activate(work: &mut UnitOfWork<'_>, stamp: &Stamp, request: &Appro
         if independent_approvals == 0 {
             return Err(self_approval_error(&rejector, &stamp.by, &contract.id));
         }
-        contract.review = Some(to_review(stamp, request, true, ""));
+        let verdict = Verdict { version: &contract.version, approved: true, feedback: "" };
+        contract.review = Some(to_review(stamp, request, verdict));
     }
     contract::set_status(&mut contract, ContractStatus::Active);
     save(work, stamp, contract)
 }
 
-/// Records in a draft that one of the approvers has rejected it.
-pub(super) fn record_rejection(work: &mut UnitOfWork<'_>, stamp: &Stamp, request: &ApprovalRequest) -> Result<()> {
-    let mut contract: Contract = work.existing(Repository::Contracts, &request.contract_id)?;
-    if !matches!(contract.status, ContractStatus::Proposed | ContractStatus::Draft) {
+/// Records in a contract that one of the approvers has rejected its current version. Its status stays.
+fn record_rejection(
+    work: &mut UnitOfWork<'_>,
+    stamp: &Stamp,
+    request: &ApprovalRequest,
+    mut contract: Contract,
+) -> Result<()> {
+    if !matches!(contract.status, ContractStatus::Proposed | ContractStatus::Draft | ContractStatus::Active) {
         return Ok(());
     }
     let reason = request.rejections.last().map_or("", |rejection| rejection.reason.as_str());
-    contract.review = Some(to_review(stamp, request, false, reason));
+    let verdict = Verdict { version: &contract.version, approved: false, feedback: reason };
+    contract.review = Some(to_review(stamp, request, verdict));
     save(work, stamp, contract)
 }
 

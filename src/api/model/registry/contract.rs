@@ -23,6 +23,11 @@ pub struct Contract {
     pub compatibility: Compatibility,
     /// The current or last review.
     pub review: Option<Review>,
+    /// The earlier version with which reviewers compare this one: the last that was active, or else the first. It is never one
+    /// that was rejected. Empty if there is none.
+    pub baseline: String,
+    /// The first version that was submitted for review; empty if none was.
+    pub first_submitted: String,
     /// Set if the contract is deprecated.
     pub deprecation: Option<Deprecation>,
     /// When it was created.
@@ -105,6 +110,8 @@ pub enum Compatibility {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Review {
+    /// The version that is or was reviewed; empty if that was not recorded.
+    pub version: String,
     /// Who may approve it: names of persons, or of members of the contract's team.
     pub reviewers: Vec<String>,
     /// Who requested the review.
@@ -257,12 +264,18 @@ pub enum ContractAction {
     },
     /// Approves the contract as a reviewer, which makes it active.
     Approve {
+        /// The version that the reviewer has read. It may be empty if no other version was ever submitted.
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        version: String,
         /// Feedback for the author.
         #[serde(default)]
         feedback: String,
     },
     /// Rejects the contract as a reviewer, which makes it a draft again.
     Reject {
+        /// As in [`Approve`](Self::Approve).
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        version: String,
         /// The reason.
         feedback: String,
     },

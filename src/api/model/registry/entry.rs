@@ -307,7 +307,7 @@ pub enum ApprovalStatus {
     Rejected,
 }
 
-/// A request to approve a contract. Once all approvers have approved it, the contract becomes active.
+/// A request to approve one version of a contract. Once all approvers have approved it, the contract becomes active.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 #[allow(missing_docs, reason = "the names say it")]
@@ -315,6 +315,9 @@ pub struct ApprovalRequest {
     /// Set by the registry.
     pub id: String,
     pub contract_id: String,
+    /// The version to approve, which must be the current one. The registry sets it if it is empty.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub contract_version: String,
     pub requested_by: String,
     /// At least one.
     pub approvers: Vec<String>,

@@ -33,9 +33,15 @@ pub(super) enum Command {
         message: String,
     },
     /// Approve a contract that is under review, which makes it active
+    #[command(
+        after_help = "Examples:\n  meshstore registry diff orders\n  meshstore registry approve orders --version 1.1.0"
+    )]
     Approve {
         /// Id of the contract
         id: String,
+        /// Version that you have read; required if more than one version was ever submitted
+        #[arg(long, default_value = "", hide_default_value = true)]
+        version: String,
         /// Comment for the author
         #[arg(long, default_value = "", hide_default_value = true)]
         feedback: String,
@@ -44,6 +50,9 @@ pub(super) enum Command {
     Reject {
         /// Id of the contract
         id: String,
+        /// Version that you have read; required if more than one version was ever submitted
+        #[arg(long, default_value = "", hide_default_value = true)]
+        version: String,
         /// Reason for the rejection
         #[arg(long)]
         feedback: String,
@@ -94,8 +103,8 @@ impl Command {
         match self {
             Self::SetStatus { id, status } => (id, ContractAction::SetStatus(status)),
             Self::Submit { id, reviewers, message } => (id, ContractAction::Submit { reviewers, message }),
-            Self::Approve { id, feedback } => (id, ContractAction::Approve { feedback }),
-            Self::Reject { id, feedback } => (id, ContractAction::Reject { feedback }),
+            Self::Approve { id, version, feedback } => (id, ContractAction::Approve { version, feedback }),
+            Self::Reject { id, version, feedback } => (id, ContractAction::Reject { version, feedback }),
             Self::Deprecate { id, reason, replacement } => (id, ContractAction::Deprecate { reason, replacement }),
             Self::Compatibility { id, mode } => (id, ContractAction::SetCompatibility(mode)),
             Self::Rollback { id, version, reason } => (id, ContractAction::RollBack { version, reason }),

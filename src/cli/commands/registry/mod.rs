@@ -96,13 +96,13 @@ enum Command {
     },
     /// Show the differences between two versions of a contract, and which of them break consumers
     #[command(
-        after_help = "Examples:\n  meshstore registry diff orders 1.0.0\n  meshstore registry diff orders 1.0.0 2.0.0"
+        after_help = "Examples:\n  meshstore registry diff orders\n  meshstore registry diff orders 1.0.0\n  meshstore registry diff orders 1.0.0 2.0.0"
     )]
     Diff {
         /// Id of the contract
         id: String,
-        /// Earlier version
-        from: String,
+        /// Earlier version [default: the last one that was active, or else the first; never a rejected one]
+        from: Option<String>,
         /// Later version [default: the current one]
         #[arg(default_value = "", hide_default_value = true)]
         to: String,
@@ -277,7 +277,12 @@ impl Group {
                 paging.print(out, &render::VERSIONS, render::versions(&found), total)
             }
             Command::Diff { id, from, to } => {
-                render::difference(out, &reader()?.contracts().diff(&id, &from, &to).await?)
+                let registry = reader()?;
+                let from = match from {
+                    Some(from) => from,
+                    None => baseline(&registry, &id).await?,
+                };
+                render::difference(out, &registry.contracts().diff(&id, &from, &to).await?)
             }
             Command::Schemas(schemas) => {
                 if schemas.rebuild {
@@ -336,6 +341,16 @@ impl PushCommand {
 async fn existing(registry: &Registry, id: &str) -> Result<Contract, Failure> {
     let missing = || meshstore_api::Error::NotFound { kind: meshstore_api::model::kind::CONTRACT, name: id.into() };
     Ok(registry.contracts().get(id).await?.ok_or_else(missing)?)
+}
+
+/// The version with which reviewers compare a contract. Errors: `Unmet` if there is none.
+async fn baseline(registry: &Registry, id: &str) -> Result<String, Failure> {
+    let Contract { baseline, .. } = existing(registry, id).await?;
+    if baseline.is_empty() {
+        let advice = "read all of it with `meshstore registry pull`, or name the earlier version";
+        return Err(Failure::Unmet(format!("the contract {id} has no accepted version to compare with: {advice}")));
+    }
+    Ok(baseline)
 }
 
 async fn pull(out: &Output, registry: &Registry, id: &str, version: Option<&str>) -> Result<(), Failure> {

@@ -105,15 +105,16 @@ pub(super) fn contract(out: &Output, contract: &Contract) -> Result<(), Failure>
             ("updated", format!("{} by {}", time(contract.updated_at_ms), visible(&contract.updated_by))),
         ];
         if let Some(review) = review {
+            let reviewed = &review.version;
             let text = match (review.decided_by.as_str(), review.approved) {
                 ("", _) if *status == ContractStatus::PendingReview => {
-                    format!("waiting for {}", review.reviewers.join(", "))
+                    format!("{reviewed} waiting for {}", review.reviewers.join(", "))
                 }
                 ("", _) => format!("rejected by {}", review.rejected_by),
-                (by, true) => format!("approved by {by} {}", review.feedback),
-                (by, false) => format!("rejected by {by}: {}", review.feedback),
+                (by, true) => format!("{reviewed} approved by {by} {}", review.feedback),
+                (by, false) => format!("{reviewed} rejected by {by}: {}", review.feedback),
             };
-            lines.push(("review", visible(text.trim_end())));
+            lines.push(("review", visible(text.trim())));
         }
         if let Some(deprecation) = deprecation {
             let replacement = match deprecation.replacement.as_str() {

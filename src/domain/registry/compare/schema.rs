@@ -13,8 +13,15 @@ use super::{
 };
 use crate::registry::odcs::text;
 
-/// The time zone of timestamps without one, according to the standard.
-const DEFAULT_ZONE: &str = "Etc/UTC";
+/// Options that say how values are read, each with what the standard assumes if it is missing. Any change of one breaks consumers.
+const INTERPRETATIONS: [(&str, &str); 6] = [
+    ("timezone", ""),
+    ("defaultTimezone", "Etc/UTC"),
+    ("dimensions", ""),
+    ("elementType", "float32"),
+    ("embeddingModel", ""),
+    ("embeddingModelVersion", ""),
+];
 
 impl Comparison {
     pub(super) fn compare_schema(&mut self, name: &str, before: &Value, after: &Value) {
@@ -99,13 +106,14 @@ impl Comparison {
             _ => {}
         }
         self.compare_allowed_values(path, before.values(), after.values());
+        self.compare_guarantees(path, before, after);
         for bounds::ConstraintChange { name, from, to, is_tighter } in bounds::changed_constraints(before, after) {
             let kind = if is_tighter { ChangeKind::ConstraintTightened } else { ChangeKind::ConstraintLoosened };
             self.add(kind, &format!("{path} ({name})"), from, to);
         }
     }
 
-    /// Compares types in the database, and how timestamps are read.
+    /// Compares types in the database, and how timestamps and vectors are read.
     fn compare_physical_types(&mut self, path: &str, before: &Field<'_>, after: &Field<'_>) {
         self.compare_physical_names(path, before.value, after.value);
         let old = text(before.value, "physicalType");
@@ -113,16 +121,30 @@ impl Comparison {
         if !old.is_empty() && physical::normalize(old) != physical::normalize(new) {
             self.add_property(ChangeKind::TypeChanged, path, "physicalType", &old.into(), &new.into(), Breaks::BOTH);
         }
-        let old = before.option("timezone");
-        let new = after.option("timezone");
-        if !old.is_null() && old != new {
-            self.add_property(ChangeKind::TypeChanged, path, "timezone", old, new, Breaks::BOTH);
+        for (name, default) in INTERPRETATIONS {
+            let stated_or_default = |field: &Field<'_>| match field.option(name) {
+                Value::Null if !default.is_empty() => Value::from(default),
+                stated => stated.clone(),
+            };
+            let old = stated_or_default(before);
+            let new = stated_or_default(after);
+            if !old.is_null() && old != new {
+                self.add_property(ChangeKind::TypeChanged, path, name, &old, &new, Breaks::BOTH);
+            }
         }
-        let zone = |field: &Field<'_>| field.option("defaultTimezone").as_str().unwrap_or(DEFAULT_ZONE).to_owned();
-        let old = zone(before);
-        let new = zone(after);
-        if old != new {
-            self.add_property(ChangeKind::TypeChanged, path, "defaultTimezone", &old.into(), &new.into(), Breaks::BOTH);
+    }
+
+    /// Compares options that promise something about all values: that a list has no duplicates, or that a vector has length 1.
+    fn compare_guarantees(&mut self, path: &str, before: &Field<'_>, after: &Field<'_>) {
+        for name in ["uniqueItems", "normalized"] {
+            let old = *before.option(name) == Value::Bool(true);
+            let new = *after.option(name) == Value::Bool(true);
+            let (kind, breaks) = match (old, new) {
+                (false, true) => (ChangeKind::ConstraintTightened, Breaks::BACKWARD),
+                (true, false) => (ChangeKind::ConstraintLoosened, Breaks::BOTH),
+                _ => continue,
+            };
+            self.add_property(kind, path, name, &old.into(), &new.into(), breaks);
         }
     }
 

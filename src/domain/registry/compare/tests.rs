@@ -173,3 +173,32 @@ fn nested_fields_are_compared() {
     let removed = changes(&document("string"), &json!({"schema": []}), Compatibility::Backward);
     assert_eq!(removed.iter().map(|change| change.kind).collect::<Vec<_>>(), [SchemaRemoved]);
 }
+
+#[test]
+fn another_kind_of_vector_breaks_consumers() {
+    let vector = |options: Value| json!([{"name": "a", "logicalType": "vector", "logicalTypeOptions": options}]);
+    let with = |name: &str, value: Value| vector(json!({"dimensions": 3, name: value}));
+    let plain = || vector(json!({"dimensions": 3}));
+    let breaks = || vec![(TypeChanged, true, true)];
+    for (before, after, expected) in [
+        (plain(), vector(json!({"dimensions": 4})), breaks()),
+        (with("elementType", json!("float64")), with("elementType", json!("int8")), breaks()),
+        (plain(), with("elementType", json!("int8")), breaks()),
+        (with("elementType", json!("int8")), plain(), breaks()),
+        (plain(), with("elementType", json!("float32")), vec![]),
+        (with("embeddingModel", json!("small")), with("embeddingModel", json!("large")), breaks()),
+        (plain(), with("embeddingModel", json!("small")), vec![]),
+        (with("normalized", json!(true)), plain(), vec![(ConstraintLoosened, true, true)]),
+        (plain(), with("normalized", json!(true)), vec![(ConstraintTightened, true, false)]),
+        (plain(), with("distanceMetric", json!("cosine")), vec![]),
+    ] {
+        assert_eq!(classify(before.clone(), after.clone()), expected, "{before} -> {after}");
+    }
+}
+
+#[test]
+fn forbidding_duplicates_in_a_list_is_a_constraint() {
+    let list = |is_unique: bool| json!([{"name": "a", "logicalType": "array", "logicalTypeOptions": {"uniqueItems": is_unique}}]);
+    assert_eq!(classify(list(false), list(true)), [(ConstraintTightened, true, false)]);
+    assert_eq!(classify(list(true), list(false)), [(ConstraintLoosened, true, true)]);
+}

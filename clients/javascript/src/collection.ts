@@ -64,7 +64,7 @@ export class Collection<T extends object = Record<string, unknown>> {
   /** Creates the collection, or updates the given settings. Returns whether it is new. */
   declare(options: Declaration = {}): Promise<boolean> {
     return this.#scope.write(async () => {
-      const { scope, description, schema, schemaHint, indexes, ...limits } = this.#scope.forCall(
+      const { scope, description, schema, schemaHint, indexes, allowRemoval, ...limits } = this.#scope.forCall(
         options,
         declarations.DECLARATION,
       );
@@ -74,6 +74,7 @@ export class Collection<T extends object = Record<string, unknown>> {
         schemaJson: schema,
         schemaHintJson: schemaHint,
         indexes: indexes && { indexes },
+        allowRemoval,
         settings: Object.keys(limits).length > 0 ? limits : undefined,
         updateMask: CollectionSettingsSchema.fields
           .filter((field) => field.localName in limits)

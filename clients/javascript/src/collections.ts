@@ -54,14 +54,17 @@ export class Collections {
     }, scope);
   }
 
-  /** Declares the collections of a manifest, in YAML or as an object, and requests the access that it asks for. */
+  /**
+   * Declares the collections of a manifest, in YAML or as an object, and requests the access that it asks for. A
+   * collection fails if it would lose an index or a rule that the manifest omits, unless `allowRemoval` is set.
+   */
   async applyManifest(
     manifest: string | object,
-    options: { dryRun?: boolean } & Abortable = {},
+    options: { dryRun?: boolean; allowRemoval?: boolean } & Abortable = {},
   ): Promise<AppliedManifest> {
-    const { scope, dryRun } = this.#scope.forCall(options, { dryRun: flag });
+    const { scope, ...flags } = this.#scope.forCall(options, { dryRun: flag, allowRemoval: flag });
     const content = (typeof manifest === 'string' ? text : jsonObject)(manifest, 'manifest');
-    const response = await scope.call(method.applyManifest, { service: this.#service, manifest: content, dryRun });
+    const response = await scope.call(method.applyManifest, { service: this.#service, manifest: content, ...flags });
     return {
       collections: response.collections.map(({ name, created, changed, addedIndexes, droppedIndexes, error }) => ({
         name,

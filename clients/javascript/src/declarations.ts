@@ -38,6 +38,8 @@ export interface Declaration extends Abortable {
   maxDocuments?: number;
   /** 0: no limit. */
   maxBytes?: number;
+  /** Removes the rules that `schema` omits, and `unique` of an index that is given without it. Default: that is refused. */
+  allowRemoval?: boolean;
 }
 
 export interface DocumentIndex {
@@ -115,6 +117,7 @@ export const DECLARATION = {
   ttlMs: uint64,
   maxDocuments: uint64,
   maxBytes: uint64,
+  allowRemoval: flag,
 };
 
 export function collectionInfo(stored: v1.Collection, parse: Parse): CollectionInfo {

@@ -239,14 +239,16 @@ class Store(Data[M]):
         return Pages(self._link, "Storage/ListNamespaces", {}, items="namespaces", read=lambda item: item["name"])
 
     @operation
-    async def apply_manifest(self, manifest: str | Mapping[str, Any], *, dry_run: bool = False) -> Fields:
+    async def apply_manifest(
+        self, manifest: str | Mapping[str, Any], *, dry_run: bool = False, allow_removal: bool = False
+    ) -> Fields:
         """Declares the collections of a manifest, in YAML or as a dict, and submits its access requests.
 
         The result has an item in `collections` for each collection and in `requests` for each access request. A failed item has
-        an `error`.
+        an `error`. A collection fails if it would lose an index or a rule that the manifest omits, unless `allow_removal` is set.
         """
         manifest = manifest if isinstance(manifest, str) else _json.dumps_object("manifest", manifest)
-        request = {"service": self._link.service, "manifest": manifest, "dry_run": dry_run}
+        request = {"service": self._link.service, "manifest": manifest, "dry_run": dry_run, "allow_removal": allow_removal}
         return await self._link.call("Broker/ApplyManifest", request)
 
     @operation

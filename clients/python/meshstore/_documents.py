@@ -72,8 +72,13 @@ class Collection(Handle[M], Generic[M, T]):
         ttl: Seconds | None = None,
         max_documents: int | None = None,
         max_bytes: int | None = None,
+        allow_removal: bool = False,
     ) -> str:
-        """Creates the collection, or updates the given settings, and returns its full name. A limit of 0 means unlimited."""
+        """Creates the collection, or updates the given settings, and returns its full name. A limit of 0 means unlimited.
+
+        Raises `Refused` if the schema or an index omits a rule that the collection has, such as `unique`, unless `allow_removal`
+        is set.
+        """
         ttl_ms = None if ttl is None else milliseconds("ttl", ttl)
         limits = {"ttl_ms": ttl_ms, "max_documents": max_documents, "max_bytes": max_bytes}
         given = {name: limit for name, limit in limits.items() if limit is not None}
@@ -84,6 +89,7 @@ class Collection(Handle[M], Generic[M, T]):
             schema_hint_json=_optional_json("schema_hint", schema_hint),
             settings=given or None,
             update_mask=list(given),
+            allow_removal=allow_removal,
             indexes=None if indexes is None else {"indexes": [_index(one) for one in as_list("indexes", indexes)]},
         )
         return str(response["collection_id"])

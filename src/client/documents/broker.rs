@@ -16,6 +16,8 @@ pub struct ManifestOptions {
     pub strict: bool,
     /// Changes nothing, and reports what would be done.
     pub dry_run: bool,
+    /// Removes the indexes and rules that a collection's `indexes` and `schema` omit. Otherwise such a collection fails.
+    pub allow_removal: bool,
 }
 
 /// The document store, accessed on behalf of one service; see [`Client::broker`].
@@ -55,10 +57,10 @@ impl Broker {
     /// Errors: `InvalidArgument`, which lists everything that is wrong with the manifest; `PermissionDenied` if it is the
     /// manifest of another service.
     pub async fn apply(&self, manifest: &str, options: ManifestOptions) -> Result<AppliedManifest> {
-        let ManifestOptions { strict, dry_run } = options;
+        let ManifestOptions { strict, dry_run, allow_removal } = options;
         let service = self.service.clone();
         let manifest = manifest.to_owned();
-        let request = v1::ApplyManifestRequest { attempt: None, service, manifest, strict, dry_run };
+        let request = v1::ApplyManifestRequest { attempt: None, service, manifest, strict, dry_run, allow_removal };
         self.client.execute(request).await?.try_into()
     }
 

@@ -91,7 +91,7 @@ impl Documents {
     /// as it is. Returns the full name, `service.collection`.
     ///
     /// Errors: `InvalidArgument`; `PermissionDenied` if the collection belongs to another service; `Refused` if there are too
-    /// many collections.
+    /// many collections, or if a schema or index omits a rule without [`allow_removal`](Declaration::allow_removal).
     pub async fn declare(&self, declaration: Declaration) -> Result<String> {
         Ok(self.declare_as(declaration, false).await?.collection_id)
     }

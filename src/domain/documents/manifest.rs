@@ -28,8 +28,8 @@
 //! programs.
 //!
 //! A manifest is applied in one transaction: the valid items take effect, and the response gives an error for each of the
-//! others. A collection that lists `indexes` ends up with exactly those indexes. Anything that the manifest does not
-//! mention is left unchanged.
+//! others. A collection that lists `indexes` ends up with exactly those indexes, but loses indexes and rules only if the caller
+//! allows removals. Anything that the manifest does not mention is left unchanged.
 
 use meshstore_api::{
     Error, Result,
@@ -48,7 +48,7 @@ use serde_json::{Map, Value};
 
 use super::{
     access::{Actor, requests},
-    collection::{CollectionBatch, Declared, check_name_part},
+    collection::{CollectionBatch, Declared, OtherIndexes, check_name_part},
 };
 use crate::{Write, yaml};
 
@@ -218,6 +218,15 @@ impl Manifest {
         }
     }
 
+    /// Sets whether its collections may lose the indexes and rules that it omits.
+    #[must_use]
+    pub fn allowing_removal(mut self, is_allowed: bool) -> Self {
+        for (_, declaration) in &mut self.collections {
+            declaration.allow_removal = is_allowed;
+        }
+        self
+    }
+
     /// The service that the manifest describes.
     pub fn service(&self) -> &str {
         &self.service
@@ -380,6 +389,7 @@ fn read_collection(problems: &mut Problems, location: &str, item: &Value) -> Opt
         schema: read_schema(problems, &child_location(location, "schema"), members.get("schema")),
         settings: Default::default(),
         indexes: members.contains_key("indexes").then_some(indexes),
+        allow_removal: false,
     };
     Some((name.to_owned(), declaration))
 }
@@ -457,7 +467,7 @@ pub fn apply(view: &View, actor: &Actor, manifest: &Manifest) -> Result<(Option<
     };
     for (name, declaration) in &manifest.collections {
         let name = format!("{}.{name}", manifest.service);
-        applied.collections.push(match batch.add(&name, declaration, true) {
+        applied.collections.push(match batch.add(&name, declaration, OtherIndexes::DropIfAllowed) {
             Ok(Declared { name, created, changed, added_indexes, dropped_indexes }) => {
                 DeclaredCollection { name, created, changed, added_indexes, dropped_indexes, error: String::new() }
             }

@@ -15,7 +15,11 @@ use serde_json::Value;
 use super::{SERVICE, exact, odcs::layout};
 use crate::{
     Write,
-    documents::{access::Actor, collection::CollectionBatch, write::Batch},
+    documents::{
+        access::Actor,
+        collection::{CollectionBatch, OtherIndexes},
+        write::Batch,
+    },
 };
 
 /// The collection with the registry's settings, and the id of the settings document in it.
@@ -93,10 +97,10 @@ pub fn prepare(view: &View) -> Result<Option<Write>> {
     for repository in Repository::ALL {
         let description = format!("the contract registry keeps its {repository} here");
         let declaration = Declaration { description, indexes: Some(indexes(repository)), ..Declaration::default() };
-        batch.add(repository.name(), &declaration, false)?;
+        batch.add(repository.name(), &declaration, OtherIndexes::Keep)?;
     }
     let description = "the contract registry keeps its settings here".into();
-    batch.add(SETTINGS, &Declaration { description, ..Declaration::default() }, false)?;
+    batch.add(SETTINGS, &Declaration { description, ..Declaration::default() }, OtherIndexes::Keep)?;
     Ok(batch.write())
 }
 

@@ -1,7 +1,7 @@
 // The entry point for statements: `db`, or a transaction's `tx`.
 
 import { expected, invalid, MeshstoreError } from '../errors.js';
-import { kindOf, members, object, oneOf, signal } from '../input.js';
+import { flag, kindOf, members, object, oneOf, signal } from '../input.js';
 import { JsonText } from '../json.js';
 import type { Storage } from '../storage.js';
 import type { RunOptions } from '../types.js';
@@ -106,18 +106,20 @@ export class Database {
 
   /**
    * Creates a collection for each table among the members of an object, such as a module. It is for tests and
-   * experiments: an existing collection gets the new schema, but only a migration converts its rows.
+   * experiments: an existing collection gets the new schema, but only a migration converts its rows. It loses a
+   * column's rules or a constraint only with `allowRemoval`.
    */
-  async createTables(tables: object, options: { signal?: AbortSignal } = {}): Promise<void> {
+  async createTables(tables: object, options: { signal?: AbortSignal; allowRemoval?: boolean } = {}): Promise<void> {
     const { storage, transactionId } = this.session;
     if (transactionId !== undefined) refuse('createTables in a transaction', 'call it before');
-    const scope = members(options, { signal });
+    const { allowRemoval, ...scope } = members(options, { signal, allowRemoval: flag });
     const declarations = declarationsOf(Object.values(tables));
     // A schema can only refer to collections that exist.
     for (const { name } of declarations) await storage.collection(name, scope).declare();
     for (const { name, schema, indexes } of declarations) {
       await storage.collection(name, scope).declare({
         schema: new JsonText(schema),
+        allowRemoval,
         indexes: indexes.map(({ filter, ...index }) => ({ ...index, ...(filter && { filter: new JsonText(filter) }) })),
       });
     }

@@ -38,6 +38,12 @@ impl Declaration {
         self
     }
 
+    /// Removes the rules of the current schema that the new one omits, and the uniqueness of an index that is declared without it.
+    #[must_use]
+    pub fn allow_removal(self) -> Self {
+        Self { allow_removal: true, ..self }
+    }
+
     /// Deletes each document after this time since its last write; zero keeps them. The other limits stay as they are.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {

@@ -39,6 +39,9 @@ pub struct Declaration {
     pub settings: CollectionSettingsChange,
     /// The indexes. `None` leaves them as they are.
     pub indexes: Option<Vec<IndexSpec>>,
+    /// Whether to remove the rules that `schema` omits, and the uniqueness of an index that is declared without it. Otherwise such
+    /// a declaration is refused.
+    pub allow_removal: bool,
 }
 
 /// The limits of a collection.

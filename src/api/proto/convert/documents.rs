@@ -51,8 +51,14 @@ try_convert_struct!(Collection <=> Collection {
 impl v1::RequestCollectionRequest {
     /// Creates the request from a declaration.
     pub fn new(service: &str, collection: &str, declaration: Declaration, exactly: bool) -> Self {
-        let Declaration { description, schema_hint: schema_hint_json, schema: schema_json, settings, indexes } =
-            declaration;
+        let Declaration {
+            description,
+            schema_hint: schema_hint_json,
+            schema: schema_json,
+            settings,
+            indexes,
+            allow_removal,
+        } = declaration;
         // A declaration that changes no limit has no settings.
         let (settings, mask) = CollectionSettings::with_mask(settings).ok().unzip();
         Self {
@@ -65,6 +71,7 @@ impl v1::RequestCollectionRequest {
             settings: settings.map(Into::into),
             indexes: indexes.map(|indexes| v1::DocumentIndexes { indexes: list::convert(indexes) }),
             exactly,
+            allow_removal,
             update_mask: mask.unwrap_or_default().0,
         }
     }
@@ -77,7 +84,7 @@ impl v1::RequestCollectionRequest {
             (settings, mask) => CollectionSettings::from(settings.unwrap_or_default()).masked(&mask)?,
         };
         let indexes = indexes.map(|declared| list::convert(declared.indexes));
-        Ok(Declaration { description, schema_hint, schema, settings, indexes })
+        Ok(Declaration { description, schema_hint, schema, settings, indexes, allow_removal: self.allow_removal })
     }
 }
 

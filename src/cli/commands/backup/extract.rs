@@ -127,6 +127,7 @@ async fn copy_collection(session: &Session, from: &Client, name: &str, to: &str)
         schema: Some(schema_during_copy(&info.schema, &schema)?),
         settings: info.settings.into(),
         indexes: Some(info.indexes.into_iter().map(|index| index.spec).collect()),
+        allow_removal: false,
     };
     live.declare(declaration).await?;
     let bar = ProgressBar::new(info.documents);
@@ -137,7 +138,7 @@ async fn copy_collection(session: &Session, from: &Client, name: &str, to: &str)
         Failure::Api(error).after(&advice)
     })?;
     bar.finish_and_clear();
-    live.declare(Declaration { schema: Some(info.schema), ..Declaration::default() }).await?;
+    live.declare(Declaration { schema: Some(info.schema), ..Declaration::default() }.allow_removal()).await?;
     print_copied(session, name, to, written)?;
     match schema.owner_field == OWNER && !session.out.json {
         true => session.out.line(&format!("the copies belong to {}, which has inserted them", visible(owner(to)))),

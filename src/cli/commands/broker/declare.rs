@@ -43,7 +43,8 @@ pub(super) struct Declare {
     /// JSON object that describes the fields for human readers; it is not enforced
     #[arg(long, value_name = "JSON", default_value = "", hide_default_value = true)]
     schema_hint: String,
-    /// Schema that documents written from now on must match, in YAML or JSON, or @FILE; {} removes it
+    /// Schema that documents written from now on must match, in YAML or JSON, or @FILE; {} with --confirm
+    /// removes it
     #[arg(long, value_name = "SCHEMA")]
     schema: Option<String>,
     /// Index to create, see below. May be repeated
@@ -52,6 +53,9 @@ pub(super) struct Declare {
     /// Drop all indexes that are not given with --index
     #[arg(long)]
     exactly: bool,
+    /// Remove the rules that --schema omits, and `unique` of an --index that is given without it
+    #[arg(long)]
+    confirm: bool,
     /// Delete documents this long after their last write, such as 12h or 30d; 0 keeps them forever
     #[arg(long, value_name = "TIME", value_parser = duration)]
     ttl: Option<Duration>,
@@ -122,7 +126,7 @@ fn parse_index(text: &str) -> Result<IndexSpec, Failure> {
 impl Declare {
     pub(super) async fn run(self, session: &Session, documents: &Documents) -> Result<(), Failure> {
         let Self { collection: _, description, schema_hint, schema, indexes, exactly, .. } = self;
-        let Self { ttl, max_documents, max_bytes, no_wait, .. } = self;
+        let Self { ttl, max_documents, max_bytes, confirm, no_wait, .. } = self;
         let before = match documents.show().await {
             Ok(collection) => collection,
             Err(meshstore_api::Error::NotFound { .. }) => Collection::default(),
@@ -137,7 +141,7 @@ impl Declare {
         let is_empty = |schema: &str| schema.split_whitespace().collect::<String>() == "{}";
         let schema = schema.map(|schema| if is_empty(schema.get()) { String::new() } else { schema.get().to_owned() });
         let indexes = sets_indexes.then_some(indexes);
-        let declaration = Declaration { description, schema_hint, schema, settings, indexes };
+        let declaration = Declaration { description, schema_hint, schema, settings, indexes, allow_removal: confirm };
         let response = documents.declare_as(declaration, exactly).await?;
         let json = json!({
             "collection": response.collection_id, "created": response.created, "changed": response.changed,

@@ -134,6 +134,9 @@ enum Command {
         /// Also refuse unknown fields at the top level and in `metadata`
         #[arg(long)]
         strict: bool,
+        /// Remove the indexes and rules that a collection's `indexes` and `schema` omit
+        #[arg(long)]
+        confirm: bool,
         /// Do not wait until new indexes are built
         #[arg(long)]
         no_wait: bool,
@@ -172,10 +175,10 @@ impl Broker {
             }
             Command::Revoke { collection, target } => out.written(write(collection)?.revoke(&target).await?),
             Command::Grants(command) => command.run(session, &service).await,
-            Command::Apply { file, dry_run, strict, no_wait } => {
+            Command::Apply { file, dry_run, strict, confirm, no_wait } => {
                 let text = input::file_text(&file, limits::VALUE_BYTES)?;
-                let applied =
-                    session.writer()?.broker(&service).apply(&text, ManifestOptions { strict, dry_run }).await;
+                let options = ManifestOptions { strict, dry_run, allow_removal: confirm };
+                let applied = session.writer()?.broker(&service).apply(&text, options).await;
                 let applied = applied.map_err(|error| Failure::from(error).in_file(&file))?;
                 out.print(&applied_object(&applied), || applied_lines(&applied, dry_run))?;
                 if !dry_run && !no_wait {

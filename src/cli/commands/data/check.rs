@@ -130,7 +130,8 @@ pub(super) async fn run(
         .push(Check { name: "documents fit their schemas", problems: violations.into_iter().map(describe).collect() });
     if let Some(manifest) = manifest {
         let text = input::file_text(&manifest.to_string_lossy(), meshstore_api::limits::VALUE_BYTES)?;
-        let applied = broker.apply(&text, ManifestOptions { strict: false, dry_run: true }).await?;
+        let applied =
+            broker.apply(&text, ManifestOptions { strict: false, dry_run: true, allow_removal: true }).await?;
         let differing = applied.collections.into_iter().filter(|entry| {
             entry.created
                 || entry.changed

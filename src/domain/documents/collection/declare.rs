@@ -1,7 +1,7 @@
 //! Declaring collections: creates a collection, or updates it to match its owner's declaration.
 //!
-//! Anything that a declaration omits is left unchanged. New indexes are built in the background; a new schema applies
-//! only to later writes. References to other documents can only be declared while the collection is empty: the core has
+//! A part that a declaration omits is left unchanged, and a schema or index that omits a rule is refused unless its removal is
+//! allowed ([`omissions`]). New indexes are built in the background; a new schema applies only to later writes. References to other documents can only be declared while the collection is empty: the core has
 //! no record of the references in existing documents, so it could not enforce them.
 
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Collection, MAX_DESCRIPTION_BYTES, MAX_HINT_BYTES, StoredCollection, TTL_MAX_MS, TTL_MIN_MS, check_full_name,
-    check_name_part, record_key,
+    check_name_part, omissions, record_key,
 };
 use crate::{
     Write, check,
@@ -68,7 +68,8 @@ pub struct Declared {
 /// there is nothing to change.
 ///
 /// Errors: `InvalidArgument`; `PermissionDenied` for a collection of another service; `Refused` if there are too many
-/// indexes or collections, or if references are declared for a collection that holds documents.
+/// indexes or collections, if references are declared for a collection that holds documents, or if the declaration omits a
+/// rule and does not allow its removal.
 pub fn declare_collection(
     view: &View,
     actor: &Actor,
@@ -77,8 +78,17 @@ pub fn declare_collection(
     exactly: bool,
 ) -> Result<(Option<Write>, Declared)> {
     let mut batch = CollectionBatch::new(view, actor)?;
-    let declared = batch.add(name, declaration, exactly)?;
+    let declared = batch.add(name, declaration, if exactly { OtherIndexes::Drop } else { OtherIndexes::Keep })?;
     Ok((batch.write(), declared))
+}
+
+/// What becomes of the existing indexes that a declaration with indexes does not list.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OtherIndexes {
+    Keep,
+    Drop,
+    /// They are dropped if the declaration allows removals. Otherwise it is refused.
+    DropIfAllowed,
 }
 
 /// A batch of collections to create, change and drop in one transaction.
@@ -109,18 +119,27 @@ impl<'v> CollectionBatch<'v> {
     }
 
     /// Adds a declaration. Errors: see [`declare_collection`]; an error leaves the batch unchanged.
-    pub(crate) fn add(&mut self, name: &str, declaration: &Declaration, exactly: bool) -> Result<Declared> {
+    pub(crate) fn add(&mut self, name: &str, declaration: &Declaration, others: OtherIndexes) -> Result<Declared> {
         check_declaration(declaration)?;
         let mut scopes = self.scopes.clone();
         let name = self.actor.full_name(name)?;
         let (mut collection, empty) = self.find_or_create(&mut scopes, &name)?;
         let mut declared = Declared { name, created: collection.record.is_none(), ..Declared::default() };
+        let before = collection.clone();
+        let exactly = others != OtherIndexes::Keep;
         let changes = self.plan_changes(&mut scopes, &mut collection, empty, declaration, exactly, &mut declared);
         // `PermissionDenied` takes precedence, so that other errors reveal nothing to unauthorised callers.
         let check_admin_first =
             |error| access::check(self.view, self.actor, &declared.name, Permission::Admin).and(Err(error));
         let changes = changes.or_else(check_admin_first)?;
         if !changes.operations.is_empty() {
+            if !declaration.allow_removal {
+                let mut omitted = omissions::rules(&before, &collection)?;
+                if others != OtherIndexes::Drop {
+                    omitted.extend(omissions::indexes(&before, &collection));
+                }
+                omissions::check_none(&declared.name, &omitted)?;
+            }
             self.scopes = scopes;
             self.guards.extend(changes.guards);
             self.operations.extend(changes.operations);
@@ -332,7 +351,7 @@ impl<'v> CollectionBatch<'v> {
 }
 
 /// The indexes that a collection has because of its schema.
-fn schema_indexes(collection: &Collection) -> Vec<IndexSpec> {
+pub(super) fn schema_indexes(collection: &Collection) -> Vec<IndexSpec> {
     collection.schema().map(Schema::indexes).unwrap_or_default()
 }
 

@@ -9,6 +9,7 @@ mod cache;
 mod declare;
 pub mod growth;
 pub(super) mod migrating;
+mod omissions;
 mod rename;
 mod stored;
 mod swap;
@@ -33,7 +34,7 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 
-pub(crate) use self::declare::CollectionBatch;
+pub(crate) use self::declare::{CollectionBatch, OtherIndexes};
 pub use self::{
     declare::{Declared, declare_collection},
     rename::{Renames, rename_references},

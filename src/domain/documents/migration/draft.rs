@@ -133,6 +133,7 @@ impl Draft {
             schema: Some(self.schema_text(context)?),
             settings: self.settings.map(Into::into).unwrap_or_default(),
             indexes: Some(self.indexes.clone()),
+            allow_removal: true,
         })
     }
 

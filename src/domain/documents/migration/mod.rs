@@ -47,7 +47,10 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::erase::erase_cursors;
 pub use self::job::Migrate;
 use self::{draft::Context, plan::Plan};
-use super::{access::Actor, collection::CollectionBatch};
+use super::{
+    access::Actor,
+    collection::{CollectionBatch, OtherIndexes},
+};
 use crate::{Write, check, yaml};
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::MIGRATIONS, NO_SCOPE);
@@ -360,7 +363,7 @@ fn execute_plan(
             batch.drop(name)?;
         }
         for draft in &drafts {
-            batch.add(&draft.name, &draft.declaration(&context)?, true)?;
+            batch.add(&draft.name, &draft.declaration(&context)?, OtherIndexes::Drop)?;
             // This is only correct while the collection is empty, so guard against concurrent inserts.
             if let Some(existing) = &draft.existing
                 && draft.affects_documents().unwrap_or(true)

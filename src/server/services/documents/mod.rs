@@ -134,8 +134,8 @@ impl handlers::Broker for Broker {
     ) -> RpcResult<v1::ApplyManifestResponse> {
         let principal = request.head.principal().clone();
         let (mut call, request) = Call::open(request).await?;
-        let v1::ApplyManifestRequest { attempt, service, manifest, strict, dry_run } = request;
-        let manifest = Manifest::parse(&manifest, strict)?;
+        let v1::ApplyManifestRequest { attempt, service, manifest, strict, dry_run, allow_removal } = request;
+        let manifest = Manifest::parse(&manifest, strict)?.allowing_removal(allow_removal);
         let actor = call
             .authorise_actor(&principal, &service, Collections::Owner(manifest.service()), Permission::Admin)
             .await?;

@@ -36,19 +36,25 @@ async fn a_manifest_declares_collections_and_requests_access(client: &Client) {
     let requests = json!([{"collection": format!("{owner}.orders"), "permission": "read", "reason": "a report"}]);
     let text = manifest(&requester, &json!({"enabled": true, "collections": collections, "accessRequests": requests}));
     let broker = client.broker(&requester);
-    let planned = broker.apply(&text, ManifestOptions { strict: true, dry_run: true }).await.unwrap();
+    let planned =
+        broker.apply(&text, ManifestOptions { strict: true, dry_run: true, allow_removal: false }).await.unwrap();
     assert!(planned.collections.iter().all(|one| one.created && one.error.is_empty()));
     assert!(broker.all_collections(&requester).await.unwrap().is_empty(), "a plan changes nothing");
-    let applied = broker.apply(&text, ManifestOptions { strict: true, dry_run: false }).await.unwrap();
+    let applied = broker.apply(&text, ManifestOptions { strict: true, ..ManifestOptions::default() }).await.unwrap();
     assert_eq!(applied, planned);
     assert_eq!(applied.collections[1].added_indexes, ["a_1_b_1", "n_1"]);
     assert_eq!(applied.requests[0].state, RequestState::Pending);
-    let again = broker.apply(&text, ManifestOptions { strict: true, dry_run: false }).await.unwrap();
+    let again = broker.apply(&text, ManifestOptions { strict: true, ..ManifestOptions::default() }).await.unwrap();
     assert!(again.collections.iter().all(|one| !one.created && !one.changed && one.added_indexes.is_empty()));
-    // Applying a changed manifest drops the indexes that it does not declare any more.
+    // A changed manifest drops the indexes that it does not declare any more, but only if that is allowed.
     let other = json!([{"name": "metrics", "description": "numbers", "indexes": [{"fields": ["n"]}]}]);
     let text = manifest(&requester, &json!({"enabled": true, "collections": other, "accessRequests": requests}));
-    let metrics = &broker.apply(&text, ManifestOptions { strict: false, dry_run: false }).await.unwrap().collections[0];
+    let error = &broker.apply(&text, ManifestOptions::default()).await.unwrap().collections[0].error;
+    assert!(error.contains("omits the index a_1_b_1, `unique` of the index n_1:"), "{error}");
+    let kept = broker.collection("metrics").show().await.unwrap();
+    assert_eq!((kept.indexes.len(), kept.description.as_str()), (2, ""));
+    let removing = ManifestOptions { allow_removal: true, ..ManifestOptions::default() };
+    let metrics = &broker.apply(&text, removing).await.unwrap().collections[0];
     assert!(metrics.changed && !metrics.created);
     assert_eq!((metrics.dropped_indexes.len(), metrics.added_indexes.as_slice()), (2, ["n_1".to_owned()].as_slice()));
     built(&broker.collection("metrics")).await;
@@ -66,27 +72,18 @@ async fn a_manifest_declares_collections_and_requests_access(client: &Client) {
     orders.deny(&requester).await.unwrap();
     assert!(pending(client, &owner, false).await.is_empty());
     assert_eq!(pending(client, &owner, true).await[0].denied_by, owner);
-    assert_eq!(
-        broker.apply(&text, ManifestOptions { strict: false, dry_run: false }).await.unwrap().requests[0].state,
-        RequestState::Denied
-    );
+    assert_eq!(broker.apply(&text, ManifestOptions::default()).await.unwrap().requests[0].state, RequestState::Denied);
     orders.approve(&requester, None, None).await.unwrap();
     assert_eq!(foreign.count(&json!({})).await.unwrap(), 0);
     assert!(pending(client, &owner, true).await.is_empty());
-    assert_eq!(
-        broker.apply(&text, ManifestOptions { strict: false, dry_run: false }).await.unwrap().requests[0].state,
-        RequestState::Granted
-    );
+    assert_eq!(broker.apply(&text, ManifestOptions::default()).await.unwrap().requests[0].state, RequestState::Granted);
     assert!(matches!(
         orders.approve(&requester, None, None).await,
         Err(Error::NotFound { kind: "access request", .. })
     ));
     // A manifest that needs more than was granted creates a new request.
     let more = text.replace("\"read\"", "\"write\"");
-    assert_eq!(
-        broker.apply(&more, ManifestOptions { strict: false, dry_run: false }).await.unwrap().requests[0].state,
-        RequestState::Pending
-    );
+    assert_eq!(broker.apply(&more, ManifestOptions::default()).await.unwrap().requests[0].state, RequestState::Pending);
     denied(foreign.approve(&requester, None, None).await);
     orders.approve(&requester, Some(Permission::Read), None).await.unwrap();
     denied(foreign.insert(&json!({})).await);
@@ -99,18 +96,14 @@ async fn manifest_problems_are_reported_and_the_rest_is_applied(client: &Client)
     let collections = json!([{"name": "good"}, {"name": "bad", "indexes": [{"fields": fields, "type": "compound"}]}]);
     let requests = json!([{"collection": format!("{name}.good"), "permission": "read"}]);
     let text = manifest(&name, &json!({"enabled": true, "collections": collections, "accessRequests": requests}));
-    let applied = broker.apply(&text, ManifestOptions { strict: false, dry_run: false }).await.unwrap();
+    let applied = broker.apply(&text, ManifestOptions::default()).await.unwrap();
     assert!(applied.collections[0].created && applied.collections[1].error.contains("indexes[0].fields"));
     assert!(applied.requests[0].error.contains("is owned by the service itself"));
     assert_eq!(broker.all_collections(&name).await.unwrap().len(), 1);
     for wrong in ["kind: Pod", "{", "", "[]", &text.replace("\"enabled\":true", "\"enabled\":1")] {
-        assert_eq!(
-            invalid_field(broker.apply(wrong, ManifestOptions { strict: false, dry_run: false }).await),
-            "manifest",
-            "{wrong}"
-        );
+        assert_eq!(invalid_field(broker.apply(wrong, ManifestOptions::default()).await), "manifest", "{wrong}");
     }
-    denied(client.broker(service()).apply(&text, ManifestOptions { strict: false, dry_run: false }).await);
+    denied(client.broker(service()).apply(&text, ManifestOptions::default()).await);
 }
 
 async fn the_data_client_supports_its_basic_operations(client: &Client) {

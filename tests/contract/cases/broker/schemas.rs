@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshstore::{
     Client, Error,
-    client::{Declaration, Documents, Permission},
+    client::{Declaration, Documents, IndexSpec, Permission},
 };
 use serde_json::{Value as Json, json};
 
@@ -99,6 +99,45 @@ async fn a_schema_violation_is_refused_with_its_field(client: &Client) {
         .await
         .unwrap();
     later.insert(&json!({"n": "three"})).await.unwrap();
+}
+
+async fn a_declaration_removes_no_rule_by_omitting_it(client: &Client) {
+    let schema = json!({
+        "ownerField": "by",
+        "fields": {"email": {"type": "string", "unique": true, "description": "for bills"}},
+        "checks": [{"name": "adult", "that": "age >= 18"}],
+    });
+    let users = declared(client, &service(), "users", schema.clone()).await;
+    users.declare(Declaration::new().index(IndexSpec::ascending("number").unique())).await.unwrap();
+    let before = users.show().await.unwrap();
+    let without = |parent: &str, member: &str| {
+        let mut schema = schema.clone();
+        schema.pointer_mut(parent).unwrap().as_object_mut().unwrap().remove(member);
+        Declaration::new().schema(&schema)
+    };
+    for (declaration, omitted) in [
+        (without("/fields/email", "unique"), "`unique` of email"),
+        (without("/fields", "email"), "`type` of email, `unique` of email"),
+        (without("", "ownerField"), "`ownerField`"),
+        (without("", "checks"), "the check \"adult\""),
+        (Declaration::new().index(IndexSpec::ascending("number")), "`unique` of the index number_1"),
+    ] {
+        let error = users.declare(declaration).await.unwrap_err();
+        assert!(matches!(&error, Error::Refused(reason) if reason.contains(&format!("omits {omitted}:"))), "{error}");
+    }
+    assert_eq!(users.show().await.unwrap(), before);
+
+    // A description is no rule, and a rule with another value is not omitted.
+    users.declare(without("/fields/email", "description")).await.unwrap();
+    let mut stated = schema.clone();
+    stated["fields"]["email"]["unique"] = false.into();
+    stated["checks"][0]["that"] = "age >= 16".into();
+    users.declare(Declaration::new().schema(&stated)).await.unwrap();
+    users
+        .declare(Declaration::new().schema(&json!({})).index(IndexSpec::ascending("number")).allow_removal())
+        .await
+        .unwrap();
+    users.insert_many([json!({"number": 1, "age": 3}), json!({"number": 1, "email": 7})]).await.unwrap();
 }
 
 async fn defaults_and_primary_keys_complete_new_documents(client: &Client) {
@@ -353,6 +392,7 @@ async fn a_duplicate_names_its_collection_fields_and_values(client: &Client) {
 cases! {
     real_time:
     a_schema_violation_is_refused_with_its_field,
+    a_declaration_removes_no_rule_by_omitting_it,
     defaults_and_primary_keys_complete_new_documents,
     null_stays_and_passes_checks,
     an_optional_unique_field_may_have_any_name,

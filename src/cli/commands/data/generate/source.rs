@@ -64,7 +64,7 @@ impl fmt::Display for Source<'_> {
 
 async fn apply_manifest(broker: &Broker, path: &Path) -> Result<(), Failure> {
     let text = input::file_text(&path.to_string_lossy(), limits::VALUE_BYTES)?;
-    let applied = broker.apply(&text, ManifestOptions { strict: false, dry_run: false }).await?;
+    let applied = broker.apply(&text, ManifestOptions::default()).await?;
     match applied.collections.iter().find(|collection| !collection.error.is_empty()) {
         Some(collection) => Err(Failure::usage(format!("{}: {}", collection.name, collection.error))),
         None => Ok(()),

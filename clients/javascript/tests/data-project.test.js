@@ -117,8 +117,12 @@ test(
     for (const field of [/"email": ?"ida@/, /"seen": ?"2020-/, /"paid": ?"\d{4}-/]) expect(migrated).toMatch(field);
 
     write('club/other.ts', `${IMPORT} export default { log: d.pgTable('log', { line: d.text() }) };`);
-    await data('generate', 'drop', '--tables', 'club/other.ts');
-    await data('migrate');
+    const drop = (...more) => data('generate', 'drop', '--tables', 'club/other.ts', ...more);
+    await expect(drop()).rejects.toThrow('--drop members');
+    await drop('--drop', 'members', '--drop', 'teams');
+    await expect(data('migrate')).rejects.toThrow('add --confirm');
+    expect(await stored('members')).toContain('ida@');
+    await data('migrate', '--confirm');
     await expect(stored('teams')).rejects.toThrow('not found');
     await cluster.command('data', 'rollback', '--to', '0', '--service', 'club');
   },

@@ -81,7 +81,7 @@ pub fn handlers(node: &Arc<Node>, state: ServiceState) -> Handlers {
     handlers.presence(&Arc::new(presence::Presence::new(node(), searches())));
     handlers.broker(&auditor.audited(broker));
     handlers.registry(&auditor.audited(registry::Registry::new(node(), searches())));
-    handlers.migrations(&auditor.audited(migrations::Migrations(node())));
+    handlers.migrations(&auditor.audited(migrations::Migrations::new(node(), searches())));
     let archives = insight.archives.clone();
     handlers.erasure(&Arc::new(erasure::Erasure { node: node(), auditor: auditor.clone(), transactions, archives }));
     handlers.insight(&auditor.audited(insight::Insight::new(node(), searches(), insight)));

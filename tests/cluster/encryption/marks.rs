@@ -115,7 +115,7 @@ const SURFACES: &[Surface] = &[
         write: r#"mkdir migrations; echo '{up: [{createCollection: {name: staff}}], down: []}' >migrations/0001_staff.yaml
             m data migrate --service hr; m doc insert hr.staff '{"_id": "s", "name": "Ada", "phone": "MARK"}'"#,
         delete: "echo '{up: [{dropField: {collection: staff, field: phone}}], down: []}' >migrations/0002_phone.yaml
-            m data migrate --service hr",
+            m data migrate --confirm --service hr",
     },
     Surface {
         name: "topology",

@@ -2,13 +2,18 @@
 
 use std::path::Path;
 
+use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use meshstore_api::model::migration::{Down, Migration, MigrationFile, MigrationState, Planned, Steer};
-use meshstore_client::Migrations;
+use meshstore_api::model::{
+    json::parsed,
+    migration::{Change, Down, Migration, MigrationFile, MigrationState, Planned, Steer},
+};
+use meshstore_client::{Broker, Migrations};
+use meshstore_domain::documents::migration::losses::Forecast;
 use serde_json::{Value, json};
 
 use super::{
-    losses::{self, Forecast, Loss},
+    losses::{self, Loss},
     migration_file, migrations,
 };
 use crate::{
@@ -16,6 +21,69 @@ use crate::{
     output::{cell, table, time, visible},
     session::Session,
 };
+
+/// The options that `migrate` and `rollback` share.
+#[derive(Args, Clone, Copy, Debug)]
+pub(super) struct Mode {
+    /// Show what would be done, but change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Go ahead even if documents or values are destroyed
+    #[arg(long)]
+    confirm: bool,
+}
+
+/// The changes of one migration or rollback, as far as they matter for a forecast of its losses.
+struct Step<'s> {
+    title: String,
+    changes: &'s [Change],
+    down: Option<&'s Down>,
+}
+
+impl Step<'_> {
+    async fn losses(&self, broker: &Broker, forecast: &mut Forecast) -> Vec<Loss> {
+        losses::count(broker, &self.title, forecast.risks(self.changes, self.down)).await
+    }
+}
+
+impl Mode {
+    fn refuses_losses(self) -> bool {
+        !self.dry_run && !self.confirm
+    }
+
+    /// Checks a run of several steps before the first begins, so that it does not stop halfway. Errors: `Unmet`.
+    async fn check_all(self, broker: &Broker, steps: &[Step<'_>]) -> Result<(), Failure> {
+        if !self.refuses_losses() || steps.len() < 2 {
+            return Ok(());
+        }
+        let mut forecast = Forecast::default();
+        let mut all = Vec::new();
+        for step in steps {
+            all.extend(step.losses(broker, &mut forecast).await);
+        }
+        losses::check_none_destroys(&all)
+    }
+
+    /// Reports the losses of the next step. They are counted anew, since documents are written while earlier steps run.
+    /// `forecast` has the earlier steps of a dry run. Errors: `Unmet` if data would be destroyed without `--confirm`.
+    async fn check_next(
+        self,
+        session: &Session,
+        broker: &Broker,
+        step: &Step<'_>,
+        forecast: &mut Forecast,
+    ) -> Result<Vec<Loss>, Failure> {
+        if !self.dry_run {
+            *forecast = Forecast::default();
+        }
+        let losses = step.losses(broker, forecast).await;
+        if self.refuses_losses() {
+            losses::check_none_destroys(&losses)?;
+        }
+        losses::warn(session, &losses);
+        Ok(losses)
+    }
+}
 
 /// A migration that was run, or that a dry run has planned.
 struct Summary {
@@ -91,8 +159,9 @@ pub(super) async fn up(
     service: &str,
     directory: &Path,
     to: Option<u64>,
-    dry_run: bool,
+    mode: Mode,
 ) -> Result<(), Failure> {
+    let dry_run = mode.dry_run;
     let migrations = migrations(session, service)?;
     let started = migrations.all().await?;
     let mut after = started
@@ -106,16 +175,20 @@ pub(super) async fn up(
     let mut summaries = Vec::new();
     let broker = session.plain_client()?.broker(service);
     let mut forecast = Forecast::default();
-    for file in pending {
-        if !dry_run {
-            forecast = Forecast::default();
-        }
-        let title = format!("migration {}", file.version);
+    let steps: Vec<Step<'_>> = pending
+        .iter()
+        .map(|file| Step {
+            title: format!("migration {}", file.version),
+            changes: &file.migration.up,
+            down: Some(&file.migration.down),
+        })
+        .collect();
+    mode.check_all(&broker, &steps).await?;
+    for (file, step) in pending.iter().zip(&steps) {
+        let losses = mode.check_next(session, &broker, step, &mut forecast).await?;
         if let Down::Never(_) = file.migration.down {
-            session.out.note(&format!("warning: {title} is irreversible"));
+            session.out.note(&format!("warning: {} is irreversible", step.title));
         }
-        let risks = forecast.risks(&file.migration.up, Some(&file.migration.down));
-        let losses = losses::report(session, &broker, &title, risks).await;
         let changes = match dry_run && !summaries.is_empty() {
             // Its changes depend on the result of the migrations before it, which a dry run does not have.
             true => vec![],
@@ -123,7 +196,7 @@ pub(super) async fn up(
         };
         let documents = if dry_run { 0 } else { wait_for_completion(&migrations, file.version, false).await? };
         after = file.version;
-        let summary = Summary { version: file.version, name: file.name, changes, documents, losses };
+        let summary = Summary { version: file.version, name: file.name.clone(), changes, documents, losses };
         if !session.out.json {
             session.out.line(&summary_text(&summary, if dry_run { "would apply" } else { "applied" }))?;
         }
@@ -142,7 +215,8 @@ pub(super) async fn up(
     }
 }
 
-pub(super) async fn down(session: &Session, service: &str, to: Option<u64>, dry_run: bool) -> Result<(), Failure> {
+pub(super) async fn down(session: &Session, service: &str, to: Option<u64>, mode: Mode) -> Result<(), Failure> {
+    let dry_run = mode.dry_run;
     let migrations = migrations(session, service)?;
     let mut applied = migrations.all().await?;
     applied.retain(|migration| migration.state == MigrationState::Applied);
@@ -151,18 +225,21 @@ pub(super) async fn down(session: &Session, service: &str, to: Option<u64>, dry_
     let mut summaries = Vec::new();
     let broker = session.plain_client()?.broker(service);
     let mut forecast = Forecast::default();
-    for Migration { version, name, text, .. } in
-        applied.into_iter().rev().filter(|migration| migration.version > target_version)
-    {
-        if !dry_run {
-            forecast = Forecast::default();
-        }
-        let risks = match serde_json::from_str(&text) {
-            Ok(MigrationFile { down: Down::Changes(changes), .. }) => forecast.risks(&changes, None),
-            // The cluster refuses an irreversible migration, and may know changes that this binary does not.
-            _ => vec![],
-        };
-        let losses = losses::report(session, &broker, &format!("undoing migration {version}"), risks).await;
+    applied.retain(|migration| migration.version > target_version);
+    applied.reverse();
+    let undoing = applied.iter().map(undoing_changes).collect::<Result<Vec<_>, _>>()?;
+    let steps: Vec<Step<'_>> = applied
+        .iter()
+        .zip(&undoing)
+        .map(|(migration, changes)| Step {
+            title: format!("undoing migration {}", migration.version),
+            changes,
+            down: None,
+        })
+        .collect();
+    mode.check_all(&broker, &steps).await?;
+    for (Migration { version, name, .. }, step) in applied.into_iter().zip(&steps) {
+        let losses = mode.check_next(session, &broker, step, &mut forecast).await?;
         let changes = if dry_run && !summaries.is_empty() { vec![] } else { migrations.undo(version, dry_run).await? };
         let documents = if dry_run { 0 } else { wait_for_completion(&migrations, version, true).await? };
         let summary = Summary { version, name, changes, documents, losses };
@@ -186,6 +263,16 @@ fn state_name(migration: &Migration) -> &'static str {
         (MigrationState::Applied, ..) => "applied",
         (MigrationState::Withdrawn, true, true) => "undone",
         (MigrationState::Withdrawn, ..) => "failed",
+    }
+}
+
+/// The changes that undo a migration.
+fn undoing_changes(migration: &Migration) -> Result<Vec<Change>, Failure> {
+    let MigrationFile { down, .. } = parsed("migration", &migration.text)?;
+    match down {
+        Down::Changes(changes) => Ok(changes),
+        // The cluster refuses to undo it.
+        Down::Never(_) => Ok(vec![]),
     }
 }
 

@@ -67,8 +67,8 @@ impl Directory {
 enum Command {
     /// Create a migration file: a template, or the changes that a manifest or TypeScript tables require
     #[command(after_help = "\
-            Read the file before you apply it. A renamed field or collection looks like one removed and one added: at a \
-            terminal you are asked. Elsewhere, if data would be lost, pass --rename or --drop.\n\n\
+            Read the file before you apply it. A field or collection that is not declared may be renamed, dropped or \
+            forgotten: at a terminal you are asked. Elsewhere, pass --rename or --drop.\n\n\
             Examples:\n  \
             meshstore data generate first --service accounts\n  \
             meshstore data generate roles --manifest manifest.yaml --service accounts\n  \
@@ -87,7 +87,7 @@ enum Command {
         /// Field that is renamed, with its new name; COLLECTION=NAME renames a collection. May be repeated
         #[arg(long = "rename", value_name = "COLLECTION.FIELD=NAME", requires = "source")]
         renames: Vec<String>,
-        /// Collection or field that is dropped with its data, although it looks renamed. May be repeated
+        /// Collection or field that is not declared, and is dropped with its data. May be repeated
         #[arg(long = "drop", value_name = "COLLECTION[.FIELD]", requires = "source")]
         drops: Vec<String>,
         /// Value for documents that lack a newly required field, as JSON or plain text. May be repeated
@@ -109,9 +109,8 @@ enum Command {
         /// Apply migrations only up to this version
         #[arg(long, value_name = "VERSION")]
         to: Option<u64>,
-        /// Show what would be done, but change nothing
-        #[arg(long)]
-        dry_run: bool,
+        #[command(flatten)]
+        mode: migrate::Mode,
     },
     /// Undo the last migration, or all after a version
     #[command(after_help = "\
@@ -123,9 +122,8 @@ enum Command {
         /// Undo all migrations after this version; 0 undoes all [default: only the last one]
         #[arg(long, value_name = "VERSION")]
         to: Option<u64>,
-        /// Show what would be done, but change nothing
-        #[arg(long)]
-        dry_run: bool,
+        #[command(flatten)]
+        mode: migrate::Mode,
     },
     /// Show all migrations that were started, and those in the directory that were not
     Status {
@@ -221,10 +219,10 @@ impl Group {
                 };
                 generate::run(session, service, &request).await
             }
-            Command::Migrate { directory, to, dry_run } => {
-                migrate::up(session, service, directory.existing()?, to, dry_run).await
+            Command::Migrate { directory, to, mode } => {
+                migrate::up(session, service, directory.existing()?, to, mode).await
             }
-            Command::Rollback { to, dry_run } => migrate::down(session, service, to, dry_run).await,
+            Command::Rollback { to, mode } => migrate::down(session, service, to, mode).await,
             Command::Status { directory } => migrate::status(session, service, directory.existing()?).await,
             Command::Pause => migrate::steer(session, service, meshstore_api::model::migration::Steer::Pause).await,
             Command::Resume => migrate::steer(session, service, meshstore_api::model::migration::Steer::Resume).await,

@@ -78,7 +78,7 @@ pub(super) fn index_spec(index: &WrittenIndex, context: &Context) -> Result<Inde
 }
 
 /// Whether `name` is `field` or is nested within it.
-pub(super) fn is_within(name: &str, field: &str) -> bool {
+pub fn is_within(name: &str, field: &str) -> bool {
     name == field || name.strip_prefix(field).is_some_and(|rest| rest.starts_with('.'))
 }
 

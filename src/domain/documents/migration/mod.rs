@@ -19,6 +19,7 @@ mod draft;
 mod erase;
 mod field_exists;
 mod job;
+pub mod losses;
 mod plan;
 
 use std::collections::BTreeSet;
@@ -45,11 +46,12 @@ use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::erase::erase_cursors;
-pub use self::job::Migrate;
-use self::{draft::Context, plan::Plan};
+use self::{draft::Context, losses::Forecast, plan::Plan};
+pub use self::{draft::is_within, job::Migrate};
 use super::{
     access::Actor,
     collection::{CollectionBatch, OtherIndexes},
+    read::count_documents,
 };
 use crate::{Write, check, yaml};
 
@@ -330,6 +332,22 @@ pub fn undo(view: &View, actor: &Actor, version: u64) -> Result<(Write, Vec<Plan
     let migration = StoredMigration { back: true, failed: String::new(), ..migration };
     let write = execute_plan(view, actor, &mut head, guard, version, &migration, plan)?;
     Ok((write, planned))
+}
+
+/// Describes the data that undoing a migration would destroy. Errors: `NotFound`; `PermissionDenied`.
+pub fn losses_of_undo(view: &View, actor: &Actor, version: u64) -> Result<Vec<String>> {
+    let (migration, _) = StoredMigration::find(view, service_of(actor)?, version)?;
+    let (MigrationFile { down: Down::Changes(changes), .. }, digits) = parse_file(&migration.text)? else {
+        return Ok(vec![]);
+    };
+    let mut losses = Vec::new();
+    for risk in Forecast::default().risks(&changes, None) {
+        match count_documents(view, actor, &risk.collection, &digits.written(&risk.filter)?) {
+            Ok(0) | Err(Error::NotFound { .. }) => {}
+            count => losses.push(risk.describe(Some(count?))),
+        }
+    }
+    Ok(losses)
 }
 
 /// Carries out a plan in one transaction if no documents are affected, and otherwise begins the job that scans them.

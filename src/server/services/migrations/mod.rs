@@ -16,16 +16,40 @@ use super::{
     documents::actor::open,
     handlers::{self, RpcResult},
 };
-use crate::middleware::{
-    audit::{Audited, Subject, Summary, audited},
-    request::Request,
-    required_permissions::{CollectionRequest, Collections, RequiredPermissions},
+use crate::{
+    execution::searches::Searches,
+    middleware::{
+        audit::{Audited, Subject, Summary, audited},
+        request::Request,
+        required_permissions::{CollectionRequest, Collections, RequiredPermissions},
+    },
 };
 
 /// The `Migrations` service.
-pub(super) struct Migrations(pub(super) Arc<Node>);
+pub(super) struct Migrations {
+    node: Arc<Node>,
+    searches: Searches,
+}
 
 impl Migrations {
+    pub(super) fn new(node: Arc<Node>, searches: Searches) -> Self {
+        Self { node, searches }
+    }
+
+    /// Reports what undoing a migration would change and destroy. Counting the documents may take as long as any search.
+    async fn forecast_undo(&self, request: Request<v1::UndoMigrationRequest>) -> RpcResult<v1::BeginMigrationResponse> {
+        let (call, actor, request) = open(request).await?;
+        let actor = super::documents::operations::stamp(self.node.as_ref(), actor.within(&request.service)?);
+        let (view, _) = call.view(self.node.as_ref(), None, None).await?;
+        let version = request.version;
+        let revision = view.revision();
+        let (_, planned) = migration::undo(&view, &actor, version)?;
+        let changes = planned.into_iter().map(Into::into).collect();
+        let count = move |view: &View| migration::losses_of_undo(view, &actor, version);
+        let losses = call.search(self.node.executor(), &self.searches, view, count).await?;
+        Ok(Response::new(v1::BeginMigrationResponse { revision, leader_id: self.node.id(), changes, losses }))
+    }
+
     async fn begin<T: RequiredPermissions + CollectionRequest>(
         &self,
         request: Request<T>,
@@ -38,12 +62,13 @@ impl Migrations {
         let actor = actor.within(match request.collections().1 {
             Collections::Owner(owner) | Collections::Collection(owner) => owner,
         })?;
-        let actor = super::documents::operations::stamp(self.0.as_ref(), actor);
+        let actor = super::documents::operations::stamp(self.node.as_ref(), actor);
         let action = into_action(request);
         let caller = call.caller(attempt)?;
-        let (revision, changes) = operations::begin(self.0.as_ref(), caller, &actor, &author, &action, dry_run).await?;
+        let (revision, changes) =
+            operations::begin(self.node.as_ref(), caller, &actor, &author, &action, dry_run).await?;
         let changes = changes.into_iter().map(Into::into).collect();
-        Ok(Response::new(v1::BeginMigrationResponse { revision, leader_id: self.0.id(), changes }))
+        Ok(Response::new(v1::BeginMigrationResponse { revision, leader_id: self.node.id(), changes, losses: vec![] }))
     }
 }
 
@@ -61,7 +86,10 @@ impl handlers::Migrations for Migrations {
         request: Request<v1::UndoMigrationRequest>,
     ) -> RpcResult<v1::BeginMigrationResponse> {
         let v1::UndoMigrationRequest { attempt, dry_run, .. } = request.message;
-        self.begin(request, attempt, dry_run, |request| Begin::Undo(request.version)).await
+        match dry_run {
+            true => self.forecast_undo(request).await,
+            false => self.begin(request, attempt, false, |request| Begin::Undo(request.version)).await,
+        }
     }
 
     async fn steer_migration(
@@ -71,7 +99,7 @@ impl handlers::Migrations for Migrations {
         let (call, actor, request) = open(request).await?;
         let actor = actor.within(&request.service)?;
         let steer = request.action()?;
-        call.change(&self.0, request.attempt, |view: &View| migration::steer(view, &actor, steer)).await
+        call.change(&self.node, request.attempt, |view: &View| migration::steer(view, &actor, steer)).await
     }
 
     async fn list_migrations(
@@ -82,9 +110,9 @@ impl handlers::Migrations for Migrations {
         let actor = actor.within(&request.service)?;
         let list = |view: &View| {
             let (found, more) = migration::list(view, &actor, request.behind)?;
-            Ok((operations::with_sizes(self.0.as_ref(), view, &actor, found)?, more))
+            Ok((operations::with_sizes(self.node.as_ref(), view, &actor, found)?, more))
         };
-        call.read(&self.0, request.read, None, list).await
+        call.read(&self.node, request.read, None, list).await
     }
 }
 

@@ -13,10 +13,11 @@ use meshstore_api::model::{
     migration::{Change, NewCollection, Using, WrittenIndex},
     schema::{CollectionSchema, FieldRules, FieldType, OnDelete, Rule},
 };
-use meshstore_domain::documents::collection::{Renames, rename_references};
+use meshstore_domain::documents::{
+    collection::{Renames, rename_references},
+    migration::{is_within, losses::null_or_missing},
+};
 use serde_json::Value;
-
-use crate::commands::data::losses::{is_within, null_or_missing};
 
 /// The changes of a migration, and those that undo it.
 #[derive(Debug, Default, PartialEq)]

@@ -4,13 +4,14 @@
 
 use meshstore_api::model::document::Collection;
 use meshstore_client::Broker;
+use meshstore_domain::documents::migration::is_within;
 use serde_json::{Value, json};
 
 use super::{
     Source,
     diff::{Hints, constant_default, removed_and_added, schema, short_name, without_service},
 };
-use crate::{commands::data::losses::is_within, failure::Failure, output::visible};
+use crate::{failure::Failure, output::visible};
 
 /// A collection as it is now, and as it is declared.
 pub(super) type Pair<'c> = (&'c Collection, &'c Collection);

@@ -20,17 +20,20 @@ use meshstore_api::model::{
     numbers::placeholder,
 };
 use meshstore_client::Broker;
-use meshstore_domain::yaml;
+use meshstore_domain::{
+    documents::migration::losses::{Forecast, Risk},
+    yaml,
+};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 pub(super) use self::source::Source;
 use self::{
     diff::{Changes, Hints},
-    renames::{RenameFinder, Undecided},
+    renames::RenameFinder,
 };
 use super::{
-    losses::{self, Forecast, Loss, Risk},
+    losses::{self, Loss},
     migration_file,
 };
 use crate::{
@@ -110,13 +113,13 @@ struct Generated {
     risks: Vec<Risk>,
 }
 
-/// The migrations that change the collections to match a source, and a note for each possible rename.
+/// The migrations that change the collections to match a source.
 async fn generate(
     session: &Session,
     service: &str,
     source: Source<'_>,
     request: &Request<'_>,
-) -> Result<(Vec<Generated>, Vec<String>), Failure> {
+) -> Result<Vec<Generated>, Failure> {
     let client = session.plain_client()?;
     let pending_files = migration_file::pending(
         migration_file::read_all(request.directory)?,
@@ -134,16 +137,15 @@ async fn generate(
     let mut finder = RenameFinder::new(request, !session.out.json);
     finder.collections(&existing, &declared, &mut hints)?;
     // The options for fields can only be checked once the renames of collections are resolved.
-    if finder.undecided.errors.is_empty() {
+    if finder.undecided.is_empty() {
         let renamed = hints.renamed(&existing);
         finder.fields(&broker, &renamed, &declared, &mut hints).await?;
         hints::find_populated(&broker, &renamed, &declared, &mut hints).await?;
         let missing_fills = hints::find_fills(&broker, &renamed, &declared, request.fills, source, &mut hints).await?;
-        finder.undecided.errors.extend(missing_fills);
+        finder.undecided.extend(missing_fills);
     }
-    let Undecided { errors, notes } = finder.undecided;
-    if !errors.is_empty() {
-        return Err(Failure::usage(errors.join("\n")));
+    if !finder.undecided.is_empty() {
+        return Err(Failure::usage(finder.undecided.join("\n")));
     }
     let mut migrations = Vec::new();
     let mut forecast = Forecast::default();
@@ -153,7 +155,7 @@ async fn generate(
         let text = yaml_section("up", &file.up, &hints.digits)? + &yaml_section("down", &file.down, &hints.digits)?;
         migrations.push(Generated { text, risks: forecast.risks(&file.up, Some(&file.down)) });
     }
-    Ok((migrations, notes))
+    Ok(migrations)
 }
 
 pub(super) async fn run(session: &Session, service: &str, request: &Request<'_>) -> Result<(), Failure> {
@@ -164,8 +166,8 @@ pub(super) async fn run(session: &Session, service: &str, request: &Request<'_>)
             visible(name)
         )));
     }
-    let (migrations, rename_notes) = match source {
-        None => (vec![Generated { text: TEMPLATE.into(), risks: vec![] }], vec![]),
+    let migrations = match source {
+        None => vec![Generated { text: TEMPLATE.into(), risks: vec![] }],
         Some(source) => generate(session, service, source, request).await?,
     };
     if let Some(source) = source.filter(|_| migrations.is_empty()) {
@@ -182,15 +184,15 @@ pub(super) async fn run(session: &Session, service: &str, request: &Request<'_>)
         written.push(path.display().to_string());
         if !risks.is_empty() {
             let broker = session.plain_client()?.broker(service);
-            losses.extend(losses::report(session, &broker, &format!("migration {version}"), risks).await);
+            losses.extend(losses::count(&broker, &format!("migration {version}"), risks).await);
         }
     }
+    losses::warn(session, &losses);
     let losses: Vec<Value> = losses.iter().map(Loss::json).collect();
-    let json =
-        json!({ "file": written.first(), "version": first, "files": written, "open": rename_notes, "losses": losses });
+    let json = json!({ "file": written.first(), "version": first, "files": written, "losses": losses });
     session.out.print(&json, || {
         let summary = written.iter().map(|path| format!("wrote {path}: read it before you apply it"));
-        summary.chain(rename_notes.iter().map(|note| visible(note).into_owned())).collect::<Vec<_>>().join("\n")
+        summary.collect::<Vec<_>>().join("\n")
     })
 }
 

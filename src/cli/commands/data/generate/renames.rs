@@ -1,5 +1,5 @@
-//! Decides whether a removed collection or field was renamed to an added one. A schema diff cannot infer this, so it is
-//! taken from `--rename` and `--drop`, or from an interactive prompt.
+//! Decides whether a collection or field that is not declared was renamed, or is to be dropped. It may also just have been
+//! forgotten. A schema diff cannot infer this, so it is taken from `--rename` and `--drop`, or from an interactive prompt.
 
 use std::{
     cmp::Reverse,
@@ -9,6 +9,7 @@ use std::{
 
 use meshstore_api::model::document::Collection;
 use meshstore_client::Broker;
+use meshstore_domain::documents::migration::is_within;
 use serde_json::json;
 
 use super::{
@@ -16,49 +17,66 @@ use super::{
     diff::{Hints, removed_and_added, schema, short_name, without_service},
     hints::{Assignment, Pair, pairs, parse_assignment, parse_path},
 };
-use crate::{commands::data::losses::is_within, failure::Failure, output::visible};
+use crate::{
+    failure::Failure,
+    output::{shell_quote, visible},
+};
 
-/// Messages about removals that may be renames, and that the user has not confirmed as either a rename or a drop.
-#[derive(Default)]
-pub(super) struct Undecided {
-    /// Removals that would destroy data.
-    pub(super) errors: Vec<String>,
-    /// Removals of collections and fields that are empty here, but may hold data in another cluster.
-    pub(super) notes: Vec<String>,
+/// A collection or field that exists, but is not declared.
+struct Removal<'r> {
+    /// `COLLECTION` or `COLLECTION.FIELD`.
+    path: &'r str,
+    /// How many documents or values it has here. Even if there are none, another cluster may have some.
+    count: u64,
+    /// `document` or `value`.
+    noun: &'static str,
+    /// Its possible new names, the likeliest first.
+    candidates: &'r [String],
 }
 
-impl Undecided {
-    /// Records an undecided removal. `path` is a collection or `COLLECTION.FIELD`, and `candidates` are its possible
-    /// new names, the likeliest first.
-    fn add(&mut self, path: &str, count: u64, noun: &str, candidates: &[String]) {
-        let Some(best_match) = candidates.first() else { return };
-        let plural = if count == 1 { "" } else { "s" };
-        let message = format!(
-            "{path} is removed with {count} {noun}{plural}, and {} is added: if it was renamed, pass --rename \
-             {path}={best_match}; otherwise pass --drop {path}",
-            candidates.join(" or ")
-        );
-        let messages = if count > 0 { &mut self.errors } else { &mut self.notes };
-        messages.push(visible(&message).into_owned());
+impl Removal<'_> {
+    fn describe(&self) -> String {
+        let Self { path, count, noun, .. } = self;
+        format!("{path} is removed with {count} {noun}{}", if *count == 1 { "" } else { "s" })
+    }
+
+    /// Names the options that decide it.
+    fn advice(&self) -> String {
+        let path = shell_quote(self.path);
+        match self.candidates.first() {
+            None => format!("{}: declare it, or pass --drop {path}", self.describe()),
+            Some(best_match) => format!(
+                "{}, and {} is added: if it was renamed, pass --rename {path}={}; otherwise pass --drop {path}",
+                self.describe(),
+                self.candidates.join(" or "),
+                shell_quote(best_match)
+            ),
+        }
+    }
+
+    /// Asks the user for its new name; `None` if it is to be dropped. Errors: `Usage` if the user wants neither.
+    fn ask(&self) -> Result<Option<String>, Failure> {
+        let path = self.path;
+        for candidate in self.candidates {
+            if is_affirmed(&format!("{path} is removed, and {candidate} is added. Was it renamed to {candidate}?"))? {
+                return Ok(Some(candidate.clone()));
+            }
+        }
+        match is_affirmed(&format!("{}. Drop it?", self.describe()))? {
+            true => Ok(None),
+            false => Err(Failure::usage(self.advice())),
+        }
     }
 }
 
-/// Asks the user which of the candidates, if any, `path` was renamed to.
-fn ask<'c>(path: &str, candidates: &'c [String]) -> Result<Option<&'c String>, Failure> {
-    for candidate in candidates {
-        let question = format!("{path} is removed, and {candidate} is added. Was it renamed to {candidate}? [y/N] ");
-        let mut stderr = std::io::stderr().lock();
-        stderr.write_all(visible(&question).as_bytes())?;
-        stderr.flush()?;
-        let mut line = String::new();
-        if std::io::stdin().read_line(&mut line)? == 0 {
-            return Err(Failure::usage(format!("there was no answer for {}: pass --rename or --drop", visible(path))));
-        }
-        if matches!(line.trim().to_lowercase().as_str(), "y" | "yes") {
-            return Ok(Some(candidate));
-        }
-    }
-    Ok(None)
+/// Asks a question at the terminal. No answer counts as no.
+fn is_affirmed(question: &str) -> Result<bool, Failure> {
+    let mut stderr = std::io::stderr().lock();
+    write!(stderr, "{} [y/N] ", visible(question))?;
+    stderr.flush()?;
+    let mut line = String::new();
+    std::io::stdin().read_line(&mut line)?;
+    Ok(matches!(line.trim().to_lowercase().as_str(), "y" | "yes"))
 }
 
 /// Whether a `--rename` or `--drop` argument refers to a collection (`COLLECTION`), not a field (`COLLECTION.FIELD`).
@@ -78,13 +96,23 @@ fn similarity(one: &Collection, other: &Collection) -> Option<usize> {
 pub(super) struct RenameFinder<'f> {
     request: &'f Request<'f>,
     interactive: bool,
-    pub(super) undecided: Undecided,
+    /// A message for each removal that the user has confirmed neither as a rename nor as a drop.
+    pub(super) undecided: Vec<String>,
 }
 
 impl<'f> RenameFinder<'f> {
     pub(super) fn new(request: &'f Request<'f>, interactive: bool) -> Self {
         let interactive = interactive && std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
-        Self { request, interactive, undecided: Undecided::default() }
+        Self { request, interactive, undecided: vec![] }
+    }
+
+    /// The new name that the user gives at the terminal, if any. Without a terminal, the removal is recorded as undecided.
+    fn decide(&mut self, removal: &Removal<'_>) -> Result<Option<String>, Failure> {
+        if self.interactive {
+            return removal.ask();
+        }
+        self.undecided.push(removal.advice());
+        Ok(None)
     }
 
     /// Resolves renamed collections. Errors: `Usage` for a `--rename` or `--drop` that does not match the collections.
@@ -105,15 +133,14 @@ impl<'f> RenameFinder<'f> {
             let (from, to) = text.split_once('=').unwrap_or_default();
             let Some((from, to)) = take(&mut removed, from).zip(take(&mut added, to)) else {
                 let rule = "must be COLLECTION=NAME, with a collection that is removed and one that is added, or COLLECTION.FIELD=NAME";
-                return Err(Failure::usage(format!("--rename {}: {rule}", visible(text))));
+                return Err(Failure::usage(format!("--rename {text}: {rule}")));
             };
             hints.collections.insert(from, to);
         }
         for name in self.request.drops.iter().filter(|text| refers_to_collection(text)) {
             if take(&mut removed, name).is_none() {
                 return Err(Failure::usage(format!(
-                    "--drop {}: must be a collection that is removed, and not renamed",
-                    visible(name)
+                    "--drop {name}: must be a collection that is removed, and not renamed"
                 )));
             }
         }
@@ -122,10 +149,9 @@ impl<'f> RenameFinder<'f> {
                 added.iter().filter_map(|new| Some((Reverse(similarity(old, new)?), short_name(new)))).collect();
             similar.sort();
             let candidates: Vec<String> = similar.into_iter().map(|(_, name)| name).collect();
-            let name = without_service(&old.name);
-            if !self.interactive {
-                self.undecided.add(name, old.documents, "document", &candidates);
-            } else if let Some(new) = ask(name, &candidates)?.and_then(|new| take(&mut added, new)) {
+            let path = without_service(&old.name);
+            let removal = Removal { path, count: old.documents, noun: "document", candidates: &candidates };
+            if let Some(new) = self.decide(&removal)?.and_then(|new| take(&mut added, &new)) {
                 hints.collections.insert(old.name.clone(), new);
             }
         }
@@ -160,14 +186,15 @@ impl<'f> RenameFinder<'f> {
                 // Fields of the same type come first.
                 candidates.sort_by_key(|(_, after)| after.kind != before.kind);
                 let candidates: Vec<String> = candidates.into_iter().map(|(to, _)| to.clone()).collect();
-                if self.interactive {
-                    hints.renames.extend(ask(&path, &candidates)?.map(|to| (path, to.clone())));
-                } else if !candidates.is_empty() {
-                    // `$ne: null` alone would miss arrays that contain a null.
-                    let filter = json!({ "$or": [{ &from: { "$ne": null } }, { &from: { "$type": "array" } }] });
-                    let count = broker.collection(hints.stored_name(existing)).count(&filter).await?;
-                    self.undecided.add(&path, count, "value", &candidates);
-                    // Still undecided, but its subfields need no messages of their own.
+                // `$ne: null` alone would miss arrays that contain a null.
+                let filter = json!({ "$or": [{ &from: { "$ne": null } }, { &from: { "$type": "array" } }] });
+                let count = broker.collection(hints.stored_name(existing)).count(&filter).await?;
+                if let Some(to) =
+                    self.decide(&Removal { path: &path, count, noun: "value", candidates: &candidates })?
+                {
+                    hints.renames.insert(path, to);
+                } else {
+                    // Its subfields go with it, and need no decisions of their own.
                     decided.insert(path);
                 }
             }
@@ -190,8 +217,7 @@ impl<'f> RenameFinder<'f> {
                 || !added.iter().any(|(field, _)| is_within(field, to))
             {
                 return Err(Failure::usage(format!(
-                    "--rename {}: {from} must be a field of {name} that is removed, and {to} one that is added",
-                    visible(text)
+                    "--rename {text}: {from} must be a field of {name} that is removed, and {to} one that is added"
                 )));
             }
             hints.renames.insert(format!("{name}.{from}"), to.into());
@@ -203,10 +229,7 @@ impl<'f> RenameFinder<'f> {
                 .map(|(name, field)| format!("{name}.{field}"))
                 .filter(|path| !hints.renames.contains_key(path));
             let Some(path) = path else {
-                return Err(Failure::usage(format!(
-                    "--drop {}: must be a field that is removed, and not renamed",
-                    visible(text)
-                )));
+                return Err(Failure::usage(format!("--drop {text}: must be a field that is removed, and not renamed")));
             };
             dropped.insert(path);
         }

@@ -16,7 +16,12 @@ use meshstore_core::{
 };
 use meshstore_domain::{
     Write,
-    documents::{access::Actor, collection, migration, read, write},
+    documents::{
+        access::Actor,
+        collection,
+        migration::{self, losses::Forecast},
+        read, write,
+    },
 };
 use meshstore_test_support::state_machine::{Store, put};
 use proptest::{
@@ -27,7 +32,6 @@ use proptest::{
 use serde_json::{Map, Value, json};
 
 use super::diff::{Changes, Hints, removed_and_added};
-use crate::commands::data::losses::Forecast;
 
 const TYPES: [&str; 7] = ["any", "string", "integer", "number", "boolean", "array", "object"];
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use meshstore_api::proto::v1;
 use meshstore_client::{
-    Client, EffectiveRule, Granted, PolicyExplanation, PolicyGrant, Principal, Quota, QuotaChange, Role, RoleChange,
-    Rule,
+    Client, EffectiveRule, Granted, PolicyExplanation, PolicyGrant, Principal, Quota, QuotaChange, ReadMode, Role,
+    RoleChange, Rule,
 };
 use prost::Message as _;
 use serde_json::{Value as Json, json};
@@ -163,6 +163,9 @@ pub(crate) enum RoleCommand {
         /// What the role is for [default: as it is]
         #[arg(long)]
         description: Option<String>,
+        /// Remove the permissions that the role has, and that are not given
+        #[arg(long)]
+        confirm: bool,
     },
     /// Delete a role, and revoke it from everybody
     Delete {
@@ -218,9 +221,13 @@ impl Command {
                 out.print(&explanation_json(&explained, &needed), || explanation_text(&explained, &principal, &needed))
             }
             Self::Quota(command) => command.run(session).await,
-            Self::Role(RoleCommand::Put { name, rules, description }) => out.written(
-                session.writer()?.policy().put_role(RoleChange { name, description, rules: Some(rules) }).await?,
-            ),
+            Self::Role(RoleCommand::Put { name, rules, description, confirm }) => {
+                let client = session.writer()?;
+                if !confirm {
+                    check_none_omitted(&client, &name, &rules).await?;
+                }
+                out.written(client.policy().put_role(RoleChange { name, description, rules: Some(rules) }).await?)
+            }
             Self::Role(RoleCommand::Delete { name }) => {
                 out.written(session.writer()?.policy().delete_role(&name).await?)
             }
@@ -237,6 +244,19 @@ impl Command {
             }
         }
     }
+}
+
+/// Errors: `Unmet` if the role `name` has permissions that `rules` do not cover.
+async fn check_none_omitted(client: &Client, name: &str, rules: &[Rule]) -> Result<(), Failure> {
+    let roles = client.clone().with_read(ReadMode::Linearizable).policy().roles().await?;
+    let held = roles.iter().filter(|role| role.name == name && !role.is_system).flat_map(|role| &role.rules);
+    let omitted = held.filter(|held| !rules.iter().any(|rule| rule.covers(held)));
+    let omitted: Vec<String> = omitted.map(|rule| format!("'{rule}'")).collect();
+    if omitted.is_empty() {
+        return Ok(());
+    }
+    let message = format!("the role {name} would lose {}: give that too, or add --confirm", omitted.join(", "));
+    Err(Failure::Unmet(output::visible(&message).into_owned()))
 }
 
 /// When a grant expires, if it does.

@@ -77,7 +77,9 @@ impl Policy {
     /// Errors: `InvalidArgument`; `Refused` for a built-in role; `PermissionDenied`.
     pub async fn put_role(&self, change: impl Into<RoleChange>) -> Result<Written> {
         let (role, mask) = Role::with_mask(change.into())?;
-        self.0.write(v1::PutRoleRequest { attempt: None, role: Some(role.into()), update_mask: mask.0 }).await
+        self.0
+            .write(v1::PutRoleRequest { attempt: None, role: Some(role.into()), update_mask: mask.0, expected: None })
+            .await
     }
 
     /// Deletes a role and all grants of it.
@@ -100,7 +102,14 @@ impl Policy {
     /// Errors: `InvalidArgument`; `PermissionDenied`.
     pub async fn put_quota(&self, change: impl Into<QuotaChange>) -> Result<Written> {
         let (quota, mask) = Quota::with_mask(change.into())?;
-        self.0.write(v1::PutQuotaRequest { attempt: None, quota: Some(quota.into()), update_mask: mask.0 }).await
+        self.0
+            .write(v1::PutQuotaRequest {
+                attempt: None,
+                quota: Some(quota.into()),
+                update_mask: mask.0,
+                expected: None,
+            })
+            .await
     }
 
     /// Deletes the quota of a principal.

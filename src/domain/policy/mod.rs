@@ -29,7 +29,7 @@ use meshstore_api::{
         mesh::{Page, PageRequest},
         policy::{EffectiveRule, Granted, PolicyGrant, Resource, Role, Rule, check_grantee, grantees},
         transaction::{Compare, Operation, Put},
-        update_mask::UpdateMask,
+        update_mask::{Maskable, UpdateMask},
     },
 };
 use meshstore_core::View;
@@ -155,16 +155,35 @@ pub fn put_role(view: &View, role: &Role) -> Result<Write> {
 }
 
 /// Like [`put_role`], but the fields that the mask does not name stay as they are.
-pub fn edit_role(view: &View, role: &Role, mask: &UpdateMask) -> Result<Write> {
+///
+/// Errors: also `ConditionFailed` if the role is not as `expected`; an empty role expects that there is none.
+pub fn edit_role(view: &View, role: &Role, mask: &UpdateMask, expected: Option<&Role>) -> Result<Write> {
     check_role_name(&role.name)?;
     let key = role_key(&role.name);
     let record = view.record(&key)?;
-    let stored = match &record {
-        Some(record) => decode_role(view, &key, record)?,
-        None => Role { description: String::new(), rules: vec![], ..role.clone() },
-    };
+    let stored = record.as_ref().map(|record| decode_role(view, &key, record)).transpose()?;
+    check_expected(&format!("the role {}", role.name), stored.as_ref(), expected, mask)?;
     let guards = vec![Compare::written_at(key, record.map_or(0, |record| record.mod_revision))];
-    Ok(Write { guards, ..put_role(view, &mask.merge(role, stored)?)? })
+    Ok(Write { guards, ..put_role(view, &mask.merge(role, stored.unwrap_or_default())?)? })
+}
+
+/// Checks that an edit overwrites nothing that its author has not seen. Errors: `ConditionFailed`.
+fn check_expected<T: Maskable + Default + PartialEq>(
+    subject: &str,
+    stored: Option<&T>,
+    expected: Option<&T>,
+    mask: &UpdateMask,
+) -> Result<()> {
+    let Some(expected) = expected else { return Ok(()) };
+    let must_be_new = *expected == T::default();
+    let problem = match (stored, must_be_new) {
+        (None, true) => return Ok(()),
+        (Some(stored), false) if mask.merge(expected, stored.clone())? == *stored => return Ok(()),
+        (Some(_), false) => "was changed since you read it: read it again, and repeat your edit",
+        (Some(_), true) => "exists already: edit it instead",
+        (None, false) => "was deleted since you read it",
+    };
+    Err(Error::ConditionFailed(format!("{subject} {problem}")))
 }
 
 /// The operation that [`put_role`] proposes. Unlike that function, it accepts a role without rules.
@@ -409,6 +428,27 @@ mod tests {
         assert_eq!(names, ["admin", "reader", "writer", "till"]);
         store.put(revoke("service/*", &Granted::Role("reader".into())).unwrap());
         assert_eq!(rules(&store, &billing()).len(), 4);
+    }
+
+    #[test]
+    fn an_edit_is_refused_if_what_it_changes_is_not_as_expected() {
+        let till = |description: &str, rules: &[&str]| {
+            let rules = rules.iter().map(|rule| rule.parse().unwrap()).collect();
+            Role { name: "till".into(), description: description.into(), rules, is_system: false }
+        };
+        let edit = |store: &Pairs, role: &Role, field: &str, expected: &Role| {
+            edit_role(&store.view(9), role, &UpdateMask(vec![field.into()]), Some(expected))
+        };
+        let is_conflict = |result: Result<Write>| matches!(result, Err(Error::ConditionFailed(_)));
+        let seen = till("", &["read config", "write lease"]);
+        let edited = till("sells", &["read config", "write lease", "read topology"]);
+        let mut store = Pairs::default();
+        assert!(is_conflict(edit(&store, &edited, "rules", &seen)));
+        store.put(edit(&store, &till("", &["read config"]), "rules", &Role::default()).unwrap());
+        assert!(is_conflict(edit(&store, &edited, "rules", &seen)));
+        assert!(is_conflict(edit(&store, &edited, "rules", &Role::default())));
+        store.put(edit(&store, &edited, "description", &seen).unwrap());
+        assert_eq!(role(&store.view(9), "till"), Ok(Some(till("sells", &["read config"]))));
     }
 
     #[test]

@@ -19,7 +19,7 @@ use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
-use super::{SCOPE, check_grantee_name, grantees};
+use super::{SCOPE, check_expected, check_grantee_name, grantees};
 use crate::{Write, check};
 
 /// Prefix of the keys of quotas. The name of the principal or group follows.
@@ -64,11 +64,14 @@ pub fn put(view: &View, quota: &Quota) -> Result<Write> {
 }
 
 /// Like [`put`], but the limits that the mask does not name stay as they are.
-pub fn edit(view: &View, quota: &Quota, mask: &UpdateMask) -> Result<Write> {
+///
+/// Errors: also `ConditionFailed` if the quota is not as `expected`; an empty quota expects that there is none.
+pub fn edit(view: &View, quota: &Quota, mask: &UpdateMask, expected: Option<&Quota>) -> Result<Write> {
     check_grantee_name(&quota.of)?;
     let key = quota_key(&quota.of);
     let record = view.record(&key)?;
     let stored = record.as_ref().map(|record| decode(view, &key, record)).transpose()?;
+    check_expected(&format!("the quota of {}", quota.of), stored.as_ref(), expected, mask)?;
     let guards = vec![Compare::written_at(key, record.map_or(0, |record| record.mod_revision))];
     Ok(Write { guards, ..put(view, &mask.merge(quota, stored.unwrap_or_default())?)? })
 }

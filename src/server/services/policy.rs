@@ -9,7 +9,7 @@ use meshstore_api::{
         document::Permission,
         identity::{Identity, WhoAmI},
         mesh::PageRequest,
-        policy::{EffectiveRule, PolicyGrant, Resource, Rule, Surface},
+        policy::{EffectiveRule, PolicyGrant, Quota, Resource, Rule, Surface},
         update_mask::UpdateMask,
     },
     proto::{
@@ -134,10 +134,12 @@ audited! {
 
 impl handlers::Policy for Policy {
     async fn put_role(self: Arc<Self>, request: Request<v1::PutRoleRequest>) -> RpcResult<v1::WriteResponse> {
-        let (call, request) = Call::open(request).await?;
-        let mask = UpdateMask(request.update_mask.clone());
-        let role = request.role()?;
-        self.change(call.caller(request.attempt)?, |view| policy::edit_role(view, &role, &mask).map(Some)).await
+        let (call, v1::PutRoleRequest { attempt, role, update_mask, expected }) = Call::open(request).await?;
+        let mask = UpdateMask(update_mask);
+        let role = role.unwrap_or_default().requested()?;
+        let expected = expected.map(v1::Role::requested).transpose()?;
+        let edit = |view: &View| policy::edit_role(view, &role, &mask, expected.as_ref()).map(Some);
+        self.change(call.caller(attempt)?, edit).await
     }
 
     async fn delete_role(self: Arc<Self>, request: Request<v1::DeleteRoleRequest>) -> RpcResult<v1::WriteResponse> {
@@ -175,10 +177,11 @@ impl handlers::Policy for Policy {
     }
 
     async fn put_quota(self: Arc<Self>, request: Request<v1::PutQuotaRequest>) -> RpcResult<v1::WriteResponse> {
-        let (call, v1::PutQuotaRequest { attempt, quota: sent, update_mask }) = Call::open(request).await?;
+        let (call, v1::PutQuotaRequest { attempt, quota: sent, update_mask, expected }) = Call::open(request).await?;
         let mask = UpdateMask(update_mask);
         let sent = sent.unwrap_or_default().into();
-        self.change(call.caller(attempt)?, |view| quota::edit(view, &sent, &mask).map(Some)).await
+        let expected = expected.map(Quota::from);
+        self.change(call.caller(attempt)?, |view| quota::edit(view, &sent, &mask, expected.as_ref()).map(Some)).await
     }
 
     async fn delete_quota(self: Arc<Self>, request: Request<v1::DeleteQuotaRequest>) -> RpcResult<v1::WriteResponse> {

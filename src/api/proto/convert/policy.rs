@@ -28,10 +28,10 @@ impl From<Role> for v1::Role {
     }
 }
 
-impl v1::PutRoleRequest {
-    /// The role in the request. Errors: `InvalidArgument`.
-    pub fn role(&self) -> Result<Role> {
-        let v1::Role { name, description, rules, .. } = self.role.clone().unwrap_or_default();
+impl v1::Role {
+    /// The role in a request. Errors: `InvalidArgument`.
+    pub fn requested(self) -> Result<Role> {
+        let Self { name, description, rules, .. } = self;
         let rules = rules.iter().enumerate().map(|(at, rule)| parsed(&format!("rules[{at}]"), rule));
         Ok(Role { name, description, rules: rules.collect::<Result<_>>()?, is_system: false })
     }

@@ -18,7 +18,8 @@ const _ = grpc.SupportPackageIsVersion7
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type BrokerClient interface {
 	// Creates a collection, or updates it to match the declaration. FAILED_PRECONDITION if there are too many indexes or collections,
-	// or if you change references to other collections while there are documents: that requires a migration.
+	// or if you change references to other collections while there are documents: that requires a migration. Also if the declaration
+	// omits a rule that the collection has, unless `allow_removal` is set.
 	RequestCollection(ctx context.Context, in *RequestCollectionRequest, opts ...grpc.CallOption) (*RequestCollectionResponse, error)
 	// Drops a collection and all its documents immediately. FAILED_PRECONDITION if documents in other collections reference them.
 	DropCollection(ctx context.Context, in *DropCollectionRequest, opts ...grpc.CallOption) (*WriteResponse, error)
@@ -285,7 +286,8 @@ func (c *brokerClient) DecideAccessRequest(ctx context.Context, in *DecideAccess
 // for forward compatibility
 type BrokerServer interface {
 	// Creates a collection, or updates it to match the declaration. FAILED_PRECONDITION if there are too many indexes or collections,
-	// or if you change references to other collections while there are documents: that requires a migration.
+	// or if you change references to other collections while there are documents: that requires a migration. Also if the declaration
+	// omits a rule that the collection has, unless `allow_removal` is set.
 	RequestCollection(context.Context, *RequestCollectionRequest) (*RequestCollectionResponse, error)
 	// Drops a collection and all its documents immediately. FAILED_PRECONDITION if documents in other collections reference them.
 	DropCollection(context.Context, *DropCollectionRequest) (*WriteResponse, error)

@@ -222,6 +222,68 @@ describe('with contracts', () => {
     await expectSound(page, { failedCalls: true });
   });
 
+  /** Pushes a version whose fields are the key and `name`, so that another name is a breaking change. */
+  const pushWith = (id, version, name, more) =>
+    push(contract(id, id, [NUMBER, field(name, 'string')], { version, ...more }), '--allow-breaking');
+  const submit = (id) => cluster.command('registry', 'submit', id, '--to', 'linus', '--by', 'ada');
+
+  test('an approval is refused if another version was submitted meanwhile', async () => {
+    await pushWith('carts', '2.0.1', 'a');
+    await submit('carts');
+    await visit('/contracts/carts/reviews');
+    await button('Approve').click();
+    const dialog = page.getByRole('dialog', { name: 'Approve carts 2.0.1?' });
+    await dialog.getByLabel('Your name').fill('linus');
+    await cluster.command('registry', 'set-status', 'carts', 'draft', '--by', 'ada');
+    await pushWith('carts', '3.0.0', 'b');
+    await submit('carts');
+    await button('Approve', dialog).click();
+    await see('version 3.0.0 of the contract carts is under review, not 2.0.1');
+    expect(await status('carts')).toBe('pending_review');
+    await page.keyboard.press('Escape');
+  });
+
+  test('a review stays with its version', async () => {
+    await pushWith('offers', '3.0.0', 'a');
+    await submit('offers');
+    await cluster.command('registry', 'approve', 'offers', '--by', 'linus');
+    await pushWith('offers', '4.0.0', 'b', { status: 'active' });
+    await visit('/contracts/offers/reviews');
+    await see('Version 4.0.0 has no review');
+    await page.getByRole('article').getByRole('heading', { name: 'offers 3.0.0' }).waitFor();
+  });
+
+  test('a request for an earlier version can only be closed', async () => {
+    await pushWith('parcels', '1.0.0', 'a');
+    const request = { contract_id: 'parcels', approvers: ['linus', 'grace'] };
+    await cluster.command('registry', 'item', 'create', 'approvals', JSON.stringify(request), '--by', 'ada');
+    await visit('/contracts/parcels/reviews');
+    await decide('Approval of parcels', 'Approve', { 'Your name': 'linus' });
+    await see('Waiting for grace.');
+    await pushWith('parcels', '3.0.0', 'b');
+    await decide('Approval of parcels', 'Approve', { 'Your name': 'grace' });
+    await see('3.0.0 needs a new request');
+    await page.reload();
+    await see('The contract is at version 3.0.0 now');
+    expect(await button('Approve').count()).toBe(0);
+    await picture(page, 'registry-outdated');
+    await decide('Approval of parcels', 'Reject', { 'Your name': 'grace', Reason: 'Outdated' });
+    await see('grace rejected it');
+    expect(await status('parcels')).toBe('draft');
+  });
+
+  test('a reviewer sees a rejected change again', async () => {
+    await pushWith('prices', '1.0.0', 'a');
+    await pushWith('prices', '2.0.0', 'b');
+    await submit('prices');
+    await cluster.command('registry', 'reject', 'prices', '--feedback', 'We read a', '--by', 'linus');
+    await pushWith('prices', '2.0.1', 'b', { purpose: 'Only the description is new' });
+    await submit('prices');
+    await visit('/contracts/prices/reviews');
+    await page.getByRole('link', { name: 'See what has changed' }).click();
+    await see('From 1.0.0 to 2.0.1: 1 breaking change');
+  });
+
   test('hostile names stay text', async () => {
     const id = `a/b?c#${HOSTILE}`;
     const hostile = (name) => contract(id, HOSTILE, [{ ...EMAIL, name }], { purpose: HOSTILE, team: HOSTILE });

@@ -9,8 +9,9 @@ import { Paged } from '../../components/Paged';
 import { shellQuote, time } from '../../format';
 import { currentNode } from '../../shell/nodes';
 import { useObservable } from '../../shell/observable';
+import { useRead } from '../../shell/read';
 import { hrefOf } from '../../shell/route';
-import { act, list, type Approval, type Contract } from './items';
+import { act, get, list, type Approval, type Contract } from './items';
 import { ContractLink, Status } from './labels';
 
 const CARDS = 20;
@@ -62,28 +63,48 @@ function Quote({ children }: { children: string }): JSX.Element | null {
   return children ? <blockquote class="registry-quote">{children}</blockquote> : null;
 }
 
+function ChangesLink({ id }: { id: string }): JSX.Element {
+  return (
+    <p>
+      <a href={hrefOf(['registry', 'contracts', id, 'versions'])}>See what has changed</a>
+    </p>
+  );
+}
+
 function ReviewCard({ contract, onDone }: { contract: Contract; onDone: () => void }): JSX.Element | null {
   const { id, name, version, review } = contract;
   if (!review) return null;
   const isOpen = contract.status === 'pending_review';
+  const reviewed = isOpen ? version : review.version;
   const verdict = review.approved ? 'approved' : 'rejected';
   const send = (approves: boolean, feedback: string, by: string): Promise<unknown> =>
-    act('contracts', id, { [approves ? 'approve' : 'reject']: { feedback } }, by);
+    act('contracts', id, { [approves ? 'approve' : 'reject']: { version, feedback } }, by);
   return (
     <article class="card registry-card" aria-label={`Review of ${name || id}`}>
       <div class="row apart">
         <div class="row">
           <h3>
-            <ContractLink id={id} name={name} /> {isOpen && version}
+            <ContractLink id={id} name={name} /> {reviewed}
           </h3>
           <Status status={isOpen ? 'pending' : review.decided_by ? verdict : 'withdrawn'} />
         </div>
         {isOpen && (
-          <Decide subject={`${name || id} ${version}`} deciders={review.reviewers} send={send} onDone={onDone}>
+          <Decide
+            key={version}
+            subject={`${name || id} ${version}`}
+            deciders={review.reviewers}
+            send={send}
+            onDone={onDone}
+          >
             The contract becomes active.
           </Decide>
         )}
       </div>
+      {reviewed !== version && (
+        <p class="quiet">
+          {reviewed ? `Version ${version} has no review.` : 'This review does not record its version.'}
+        </p>
+      )}
       <p>
         {review.submitted_by} asked {review.reviewers.join(' or ')}{' '}
         <span class="quiet">on {time(review.submitted_at_ms)}</span>
@@ -96,11 +117,7 @@ function ReviewCard({ contract, onDone }: { contract: Contract; onDone: () => vo
         </p>
       )}
       <Quote>{review.feedback}</Quote>
-      {isOpen && (
-        <p>
-          <a href={hrefOf(['registry', 'contracts', id, 'versions'])}>See what has changed</a>
-        </p>
-      )}
+      {isOpen && <ChangesLink id={id} />}
     </article>
   );
 }
@@ -121,7 +138,13 @@ function Approvals({ filter, empty, onDone }: { filter: object; empty: string; o
 }
 
 function ApprovalCard({ request, onDone }: { request: Approval; onDone: () => void }): JSX.Element {
-  const { id, contract_id: contract, status, approvers, approvals, rejections } = request;
+  const { id, contract_id: contract, contract_version: version, status, approvers, approvals, rejections } = request;
+  const isPending = status === 'pending';
+  const current = useRead(
+    async (call) => (isPending ? (await get('contracts', contract, call)).version : undefined),
+    [id, isPending],
+  ).value;
+  const isOutdated = Boolean(version && current && version !== current);
   const awaited = approvers.filter((name) => !approvals.some(({ approver }) => approver === name));
   const decisions = [
     ...approvals.map(({ approver, comments }) => [`${approver} approved it`, comments] as const),
@@ -134,12 +157,18 @@ function ApprovalCard({ request, onDone }: { request: Approval; onDone: () => vo
       <div class="row apart">
         <div class="row">
           <h3>
-            <ContractLink id={contract} />
+            <ContractLink id={contract} /> {version}
           </h3>
-          <Status status={status} />
+          <Status status={isOutdated ? 'outdated' : status} />
         </div>
-        {status === 'pending' && (
-          <Decide subject={contract} deciders={awaited} send={send} onDone={onDone}>
+        {isPending && (
+          <Decide
+            subject={version ? `${contract} ${version}` : contract}
+            deciders={isOutdated ? approvers : awaited}
+            isOutdated={isOutdated}
+            send={send}
+            onDone={onDone}
+          >
             The contract becomes active when all have approved it.
           </Decide>
         )}
@@ -155,7 +184,13 @@ function ApprovalCard({ request, onDone }: { request: Approval; onDone: () => vo
           <Quote>{comment}</Quote>
         </div>
       ))}
-      {status === 'pending' && <p class="quiet">Waiting for {awaited.join(' and ')}.</p>}
+      {isOutdated && <p class="quiet">The contract is at version {current} now, which needs a request of its own.</p>}
+      {isPending && !isOutdated && (
+        <>
+          <p class="quiet">Waiting for {awaited.join(' and ')}.</p>
+          <ChangesLink id={contract} />
+        </>
+      )}
     </article>
   );
 }
@@ -163,6 +198,8 @@ function ApprovalCard({ request, onDone }: { request: Approval; onDone: () => vo
 interface DecideProps {
   subject: string;
   deciders: string[];
+  /** Whether the contract has a newer version, so that the request can only be rejected. */
+  isOutdated?: boolean;
   /** `by` is empty if the node authenticates its callers. */
   send: (approves: boolean, comment: string, by: string) => Promise<unknown>;
   onDone: () => void;
@@ -170,7 +207,7 @@ interface DecideProps {
   children: ComponentChildren;
 }
 
-function Decide({ subject, deciders, send, onDone, children }: DecideProps): JSX.Element {
+function Decide({ subject, deciders, isOutdated, send, onDone, children }: DecideProps): JSX.Element {
   const senderFor = (approves: boolean) => (fields: FormData) =>
     send(approves, String(fields.get('comment')).trim(), String(fields.get('by') ?? '').trim());
   const name = !useObservable(currentNode)?.authenticates && (
@@ -181,16 +218,22 @@ function Decide({ subject, deciders, send, onDone, children }: DecideProps): JSX
   );
   return (
     <div class="row">
-      <ChangeButton label="Approve" title={`Approve ${subject}?`} send={senderFor(true)} onDone={onDone}>
-        <p>{children}</p>
-        {name}
-        <label>
-          Comment (optional)
-          <textarea name="comment" rows={3} />
-        </label>
-      </ChangeButton>
+      {!isOutdated && (
+        <ChangeButton label="Approve" title={`Approve ${subject}?`} send={senderFor(true)} onDone={onDone}>
+          <p>{children}</p>
+          {name}
+          <label>
+            Comment (optional)
+            <textarea name="comment" rows={3} />
+          </label>
+        </ChangeButton>
+      )}
       <ChangeButton label="Reject" title={`Reject ${subject}?`} isDangerous send={senderFor(false)} onDone={onDone}>
-        <p>A draft that was rejected needs another approval to become active.</p>
+        <p>
+          {isOutdated
+            ? 'This closes the request, and does not affect the current version.'
+            : 'A draft that was rejected needs another approval to become active.'}
+        </p>
         {name}
         <label>
           Reason

@@ -29,7 +29,7 @@ export function Versions({ contract, query }: { contract: Contract; query: URLSe
       {(versions) => {
         const names = versions.map(({ version }) => version);
         const to = query.get('to') || contract.version;
-        const from = query.get('from') || (names[names.indexOf(to) + 1] ?? to);
+        const from = query.get('from') || (comparedWith(contract, names, to) ?? to);
         const choice = (title: string, name: string, value: string): JSX.Element => (
           <label>
             {title}
@@ -54,7 +54,9 @@ export function Versions({ contract, query }: { contract: Contract; query: URLSe
             )}
             {from === to ? (
               <Empty>
-                {names.length > 1 ? 'Choose two different versions.' : 'There is no other version to compare it with.'}
+                {names.length > 1
+                  ? 'Choose two different versions, or read the whole contract under Overview.'
+                  : 'There is no other version to compare it with.'}
               </Empty>
             ) : (
               <Comparison key={`${from} ${to}`} contract={contract} from={from} to={to} />
@@ -64,6 +66,15 @@ export function Versions({ contract, query }: { contract: Contract; query: URLSe
       }}
     </Loaded>
   );
+}
+
+/** The version with which `to` is compared by default. `names` are all versions, the newest first. */
+function comparedWith({ version, status, baseline }: Contract, names: string[], to: string): string | undefined {
+  const previous = names[names.indexOf(to) + 1];
+  if (to !== version) return previous;
+  // The previous version of a draft may be a rejected one, whose changes a reviewer must see again.
+  const isDraft = ['proposed', 'draft', 'pending_review'].includes(status);
+  return baseline || (isDraft ? undefined : previous);
 }
 
 /** A table that begins with its first `limit` rows. */

@@ -6,6 +6,8 @@ import { Registry } from '../../generated/meshstore/v1/registry_pb';
 import { client } from '../../shell/api';
 
 export interface Review {
+  /** Empty if it was not recorded. */
+  version: string;
   reviewers: string[];
   submitted_by: string;
   submitted_at_ms: number;
@@ -25,6 +27,8 @@ export interface Contract {
   owner: string;
   compatibility: string;
   review: Review | null;
+  /** The earlier version with which reviewers compare this one; empty if there is none. */
+  baseline: string;
   deprecation: { reason: string; replacement: string } | null;
   updated_at_ms: number;
   updated_by: string;
@@ -71,6 +75,7 @@ export interface Version {
 export interface Approval {
   id: string;
   contract_id: string;
+  contract_version?: string;
   requested_by: string;
   approvers: string[];
   notes: string;

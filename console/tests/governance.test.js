@@ -127,6 +127,49 @@ describe('with a shop', () => {
     await texts(rows('Roles').locator('strong')).toEqual(['admin', 'reader', 'writer']);
   });
 
+  /** Edits a field of the open dialog, and saves twice: a conflict must not go away by insisting. */
+  async function expectConflict(name, value, message) {
+    const dialog = page.getByRole('dialog');
+    await dialog.locator(`[name=${name}]`).fill(value);
+    for (let tries = 0; tries < 2; tries++) {
+      await Promise.all([page.waitForResponse(/Policy\/List/), button('Save').click()]);
+      await dialog.getByText(message).waitFor();
+    }
+    await expectSound(page, { failedCalls: true });
+    page.errors.length = 0;
+    await page.keyboard.press('Escape');
+  }
+
+  test('a role that is saved from an older page does not restore a removed rule', async () => {
+    const put = (...rules) => call('Policy/PutRole', { role: { name: 'clerk', rules } });
+    const stored = async () => (await call('Policy/ListRoles', {})).roles.at(-1).rules;
+    await put('read config', 'admin registry');
+    await visit('grants/roles');
+    await page.reload();
+    await button('Edit', row('Roles', 'clerk')).click();
+    await put('read config');
+    await expectConflict('rules', 'read config\nadmin registry\nwrite lease', 'the role clerk was changed');
+    await button('New role…').click();
+    await page.getByLabel('Name').fill('clerk');
+    await expectConflict('rules', 'admin *', 'the role clerk exists already');
+    expect(await stored()).toEqual(['read config']);
+    await change(button('Edit', row('Roles', 'clerk')), { rules: 'read config\nwrite lease' });
+    expect(await stored()).toEqual(['read config', 'write lease']);
+    await call('Policy/DeleteRole', { name: 'clerk' });
+  });
+
+  test('a quota that is saved from an older page does not undo another change', async () => {
+    const put = (callsPerSecond) => call('Policy/PutQuota', { quota: { of: 'service/mailer', callsPerSecond } });
+    await put(500);
+    await visit('grants/quotas');
+    await button('Edit', row('Quotas', 'service/mailer')).click();
+    await put(10);
+    await expectConflict('callsPerSecond', '600', 'the quota of service/mailer was changed');
+    expect((await call('Policy/ListQuotas', {})).quotas[0].callsPerSecond).toBe(10);
+    await call('Policy/DeleteQuota', { of: 'service/mailer' });
+    await page.reload();
+  });
+
   test('quotas keep their digits', async () => {
     await visit('grants/quotas');
     await change(button('New quota…'), { of: 'service/reports', maxDocuments: '9007199254740993' });
@@ -308,6 +351,34 @@ describe('migrations', () => {
     await expectSound(page, { failedCalls: true });
     await button('Undo', page.getByRole('dialog')).click();
     await state(2, /^undone$/);
+  });
+
+  test('an undo says what it destroys, and needs a confirmation', async () => {
+    const notes = { service: 'diary', collection: 'notes' };
+    const file = { up: [{ createCollection: { name: 'notes' } }], down: [{ dropCollection: 'notes' }] };
+    await call('Migrations/BeginMigration', {
+      service: 'diary',
+      version: 1,
+      name: 'notes',
+      migration: JSON.stringify(file),
+    });
+    await visit('migrations?service=diary');
+    await see('diary is at version 1');
+    await button('Undo').click();
+    const dialog = page.getByRole('dialog');
+    await dialog.getByText('drops the collection notes').waitFor();
+    expect(await dialog.getByRole('checkbox').count()).toBe(0);
+    await call('Broker/Insert', { ...notes, documentsJson: ['{}', '{}', '{}'] });
+    await button('Undo', dialog).click();
+    await dialog.getByText('dropping notes destroys 3 documents for good').waitFor();
+    await button('Undo', dialog).click();
+    expect((await call('Broker/Find', notes)).documents).toHaveLength(3);
+    await expectSound(page, { failedCalls: true });
+    await picture(page, 'migrations-undo');
+    await dialog.getByLabel('Destroy this data').check();
+    await button('Undo', dialog).click();
+    await see('No migration of diary is in effect');
+    expect((await attempt('Broker/Find', notes)).code).toBe('not_found');
   });
 
   test('one that fails names the document', async () => {

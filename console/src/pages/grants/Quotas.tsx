@@ -1,6 +1,7 @@
 // Quotas: rate limits of callers, and storage limits of services.
 
 import type { JSX } from 'preact';
+import { useState } from 'preact/hooks';
 
 import { ChangeButton } from '../../components/ChangeButton';
 import { Loaded } from '../../components/Loaded';
@@ -64,23 +65,34 @@ function Actions({ quota, onDone }: { quota: Quota; onDone: () => void }): JSX.E
   );
 }
 
-function PutQuota({ quota, onDone }: { quota?: Quota; onDone: () => void }): JSX.Element {
+function PutQuota({ quota: listed, onDone }: { quota?: Quota; onDone: () => void }): JSX.Element {
+  // The quota from which the dialog was filled. The list is read again after a conflict, but the dialog keeps its numbers.
+  const [quota, setQuota] = useState(listed);
   const send = async (fields: FormData): Promise<void> => {
     const edited = LIMITS.filter(({ name }) => integerOf(fields, name) !== BigInt(quota?.[name] ?? 0));
     if (quota && edited.length === 0) return;
-    await client(Policy).putQuota({
-      updateMask: edited.map(({ field }) => field),
-      quota: {
-        of: textOf(fields, 'of'),
-        callsPerSecond: Number(integerOf(fields, 'callsPerSecond')),
-        maxDocuments: integerOf(fields, 'maxDocuments'),
-        maxBytes: integerOf(fields, 'maxBytes'),
-      },
-    });
+    await client(Policy)
+      .putQuota({
+        updateMask: edited.map(({ field }) => field),
+        quota: {
+          of: textOf(fields, 'of'),
+          callsPerSecond: Number(integerOf(fields, 'callsPerSecond')),
+          maxDocuments: integerOf(fields, 'maxDocuments'),
+          maxBytes: integerOf(fields, 'maxBytes'),
+        },
+        expected: quota ?? {},
+      })
+      .finally(onDone);
   };
   const heading = quota ? `Edit the quota of ${quota.of}` : 'New quota';
   return (
-    <ChangeButton label={quota ? 'Edit' : 'New quota…'} title={heading} verb="Save" send={send} onDone={onDone}>
+    <ChangeButton
+      label={quota ? 'Edit' : 'New quota…'}
+      title={heading}
+      verb="Save"
+      send={send}
+      onOpen={() => setQuota(listed)}
+    >
       <label>
         Of
         <input

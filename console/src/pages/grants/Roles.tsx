@@ -1,6 +1,7 @@
 // Roles: named lists of rules.
 
 import type { JSX } from 'preact';
+import { useState } from 'preact/hooks';
 
 import { ChangeButton } from '../../components/ChangeButton';
 import { Loaded } from '../../components/Loaded';
@@ -60,7 +61,9 @@ function Actions({ role, onDone }: { role: Role; onDone: () => void }): JSX.Elem
   );
 }
 
-function PutRole({ role, onDone }: { role?: Role; onDone: () => void }): JSX.Element {
+function PutRole({ role: listed, onDone }: { role?: Role; onDone: () => void }): JSX.Element {
+  // The role from which the dialog was filled. The list is read again after a conflict, but the dialog keeps its text.
+  const [role, setRole] = useState(listed);
   const send = async (fields: FormData): Promise<void> => {
     const lines = textOf(fields, 'rules').split('\n');
     const rules = lines.map((line) => line.trim()).filter(Boolean);
@@ -69,11 +72,20 @@ function PutRole({ role, onDone }: { role?: Role; onDone: () => void }): JSX.Ele
     const updateMask = [];
     if (description !== role?.description.trim()) updateMask.push('description');
     if (rules.join('\n') !== role?.rules.join('\n')) updateMask.push('rules');
-    if (updateMask.length > 0) await client(Policy).putRole({ role: { name, description, rules }, updateMask });
+    if (updateMask.length === 0) return;
+    await client(Policy)
+      .putRole({ role: { name, description, rules }, updateMask, expected: role ?? {} })
+      .finally(onDone);
   };
   const title = role ? `Edit the role ${role.name}` : 'New role';
   return (
-    <ChangeButton label={role ? 'Edit' : 'New role…'} title={title} verb="Save" send={send} onDone={onDone}>
+    <ChangeButton
+      label={role ? 'Edit' : 'New role…'}
+      title={title}
+      verb="Save"
+      send={send}
+      onOpen={() => setRole(listed)}
+    >
       <label>
         Name
         <input name="name" defaultValue={role?.name} readOnly={role !== undefined} required />
@@ -86,7 +98,6 @@ function PutRole({ role, onDone }: { role?: Role; onDone: () => void }): JSX.Ele
         Rules, one on each line
         <textarea name="rules" rows={6} defaultValue={role?.rules.join('\n')} placeholder="read config" required />
       </label>
-      {!role && <p class="quiet">If a role has this name already, it is replaced.</p>}
     </ChangeButton>
   );
 }

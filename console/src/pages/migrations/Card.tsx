@@ -1,13 +1,21 @@
 // One migration: its state, its progress, its steps, and the buttons that pause, resume, cancel or undo it.
 
+import { Code, ConnectError } from '@connectrpc/connect';
 import { parse, stringify } from 'lossless-json';
 import type { JSX } from 'preact';
+import { useState } from 'preact/hooks';
 
 import { ChangeButton } from '../../components/ChangeButton';
 import { Loaded } from '../../components/Loaded';
 import { Badge, Notice } from '../../components/Notice';
 import { count, pluralize, time } from '../../format';
-import { MigrationState, MigrationSteer, Migrations, type Migration } from '../../generated/meshstore/v1/migrations_pb';
+import {
+  MigrationState,
+  MigrationSteer,
+  Migrations,
+  type BeginMigrationResponse,
+  type Migration,
+} from '../../generated/meshstore/v1/migrations_pb';
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
 import { failureOf, isUnderWay, stateOf } from './state';
@@ -133,8 +141,20 @@ function Controls({ service, migration, onChange }: CardProps): JSX.Element {
   );
 }
 
+function planUndo(service: string, version: bigint, call: { signal: AbortSignal }): Promise<BeginMigrationResponse> {
+  return client(Migrations).undoMigration({ service, version, dryRun: true }, call);
+}
+
 function Undo({ service, migration: { version }, onChange }: CardProps): JSX.Element {
-  const send = (): Promise<unknown> => client(Migrations).undoMigration({ service, version });
+  const [refusals, setRefusals] = useState(0);
+  const send = async (fields: FormData, closed: AbortSignal): Promise<void> => {
+    // The plan may not be shown yet, or documents may have been written since it was made.
+    if (!fields.has('destroy') && (await planUndo(service, version, { signal: closed })).losses.length > 0) {
+      setRefusals(refusals + 1);
+      throw new ConnectError('This would destroy data, so it needs your confirmation.', Code.FailedPrecondition);
+    }
+    await client(Migrations).undoMigration({ service, version });
+  };
   return (
     <ChangeButton
       label="Undo"
@@ -143,19 +163,16 @@ function Undo({ service, migration: { version }, onChange }: CardProps): JSX.Ele
       send={send}
       onDone={onChange}
     >
-      <UndoPlan service={service} version={version} />
+      <UndoPlan key={refusals} service={service} version={version} />
     </ChangeButton>
   );
 }
 
 function UndoPlan({ service, version }: { service: string; version: bigint }): JSX.Element {
-  const read = useRead(
-    (call) => client(Migrations).undoMigration({ service, version, dryRun: true }, call),
-    [service, version],
-  );
+  const read = useRead((call) => planUndo(service, version, call), [service, version]);
   return (
     <Loaded read={read}>
-      {({ changes }) => (
+      {({ changes, losses }) => (
         <>
           <p>{changes.length > 0 ? 'This is what happens:' : 'Only the version goes back; no collection changes.'}</p>
           <ol class="migration-steps">
@@ -165,6 +182,17 @@ function UndoPlan({ service, version }: { service: string; version: bigint }): J
               </li>
             ))}
           </ol>
+          {losses.length > 0 && (
+            <>
+              {losses.map((loss, index) => (
+                <Notice key={index} tone="bad" title={loss} />
+              ))}
+              <label class="check">
+                <input type="checkbox" name="destroy" required />
+                Destroy this data
+              </label>
+            </>
+          )}
         </>
       )}
     </Loaded>

@@ -3816,7 +3816,7 @@ type ApplyManifestRequest struct {
 	Strict bool `protobuf:"varint,4,opt,name=strict,proto3" json:"strict,omitempty"`
 	// Changes nothing, and only returns what would be done.
 	DryRun bool `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
-	// Removes the indexes and rules that a collection's `indexes` and `schema` omit. False: such a collection fails, and stays as it is.
+	// Removes the indexes and rules that a collection's `indexes` and `schema` omit. False: such a collection fails.
 	AllowRemoval bool `protobuf:"varint,6,opt,name=allow_removal,json=allowRemoval,proto3" json:"allow_removal,omitempty"`
 }
 

@@ -187,7 +187,7 @@ function UndoPlan({ service, version }: { service: string; version: bigint }): J
               {losses.map((loss, index) => (
                 <Notice key={index} tone="bad" title={loss} />
               ))}
-              <label class="check">
+              <label class="migration-confirm">
                 <input type="checkbox" name="destroy" required />
                 Destroy this data
               </label>

@@ -1,8 +1,9 @@
 //! Declaring collections: creates a collection, or updates it to match its owner's declaration.
 //!
 //! A part that a declaration omits is left unchanged, and a schema or index that omits a rule is refused unless its removal is
-//! allowed ([`omissions`]). New indexes are built in the background; a new schema applies only to later writes. References to other documents can only be declared while the collection is empty: the core has
-//! no record of the references in existing documents, so it could not enforce them.
+//! allowed ([`omissions`]). New indexes are built in the background; a new schema applies only to later writes. References to
+//! other documents can only be declared while the collection is empty: the core has no record of the references in existing
+//! documents, so it could not enforce them.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! Finds what a declaration would remove from a collection only because it does not mention it.
 //!
-//! A schema replaces the previous one as a whole. So a declaration that is incomplete, or comes from an older release of a service,
-//! would end a `unique` or the row-level access of an `ownerField` without anybody having asked for that. A rule that is stated with
-//! another value, such as `unique: false`, is not omitted.
+//! A schema replaces the previous one as a whole. So a declaration that is incomplete, or comes from an older release of a
+//! service, would end a `unique` or the row-level access of an `ownerField` without anybody having asked for that. A rule that
+//! is stated with another value, such as `unique: false`, is not omitted.
 
 use meshstore_api::{
     Error, Result,

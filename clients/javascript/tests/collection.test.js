@@ -91,6 +91,16 @@ function suite(store, backend) {
     expect([await jobs.count({ tags: /^any/i }), await jobs.count({ tags: { $in: [/^any/] } })]).toEqual([2, 0]);
   });
 
+  test('a declaration drops unique only if that is allowed', async () => {
+    const members = await declared('members', { indexes: [{ fields: { email: 1 }, unique: true }] });
+    const indexes = [{ fields: { email: 1 } }];
+    const twins = [{ email: 'a' }, { email: 'a' }];
+    await expect(members.declare({ indexes })).rejects.toThrow('`unique` of the index email_1');
+    await expect(members.insertMany(twins)).rejects.toThrow('exists already');
+    await members.declare({ indexes, allowRemoval: true });
+    expect(await members.insertMany(twins)).toHaveLength(2);
+  });
+
   test('references are followed both ways', async () => {
     const teams = await declared('teams');
     const players = await declared('players', { schema: { fields: { team: { references: 'teams' } } } });

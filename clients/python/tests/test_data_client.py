@@ -102,14 +102,15 @@ def test_a_manifest_declares_collections_and_asks_for_access(meshstore_client):
     [request] = applied["requests"]
     assert (request["collection"], request["state"]) == ("customs.clearances", "REQUEST_STATE_PENDING")
 
-    def dropped_by(arrivals):
+    def dropped_by(arrivals, **options):
         spec = {"dataRequirements": {"enabled": True, "collections": [{"name": "arrivals", **arrivals}]}}
         metadata = {"name": "harbour", "version": "3.3.0"}
         manifest = {"apiVersion": "v1", "kind": "AOLService", "metadata": metadata, "spec": spec}
-        return harbour.apply_manifest(manifest)["collections"][0]["dropped_indexes"]
+        return harbour.apply_manifest(manifest, **options)["collections"][0]["dropped_indexes"]
 
     assert dropped_by({"description": "no word of indexes"}) == []
-    assert dropped_by({"indexes": []}) == ["docked_-1"]
+    assert dropped_by({"indexes": []}) == []
+    assert dropped_by({"indexes": []}, allow_removal=True) == ["docked_-1"]
 
 
 async def test_the_audit_trail_tells_who_asked_what(tmp_path):

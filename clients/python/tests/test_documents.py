@@ -63,6 +63,17 @@ def test_declarations(db, things):
     assert raised.value.retry_after is None
 
 
+def test_a_declaration_drops_unique_only_if_that_is_allowed(things):
+    things.declare(schema={"fields": {"email": {"type": "string", "unique": True}}})
+    looser = {"fields": {"email": {"type": "string"}}}
+    with pytest.raises(meshstore.Refused, match="`unique` of email"):
+        things.declare(schema=looser)
+    with pytest.raises(meshstore.DuplicateKey):
+        things.insert_many([{"email": "a"}, {"email": "a"}])
+    things.declare(schema=looser, allow_removal=True)
+    assert len(things.insert_many([{"email": "a"}, {"email": "a"}])) == 2
+
+
 def test_grants(db, name, things):
     theirs = db.as_service("other").collection(f"{name}.things")
     things.grant("other", "read")

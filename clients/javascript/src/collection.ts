@@ -20,7 +20,7 @@ import type {
   Updated,
   UpdateOptions,
 } from './documents.js';
-import { expected, unlessMissing } from './errors.js';
+import { expected, refused, unlessMissing } from './errors.js';
 import { Broker, CollectionSettingsSchema, type TypedField } from './generated/meshstore/v1/broker_pb.js';
 import { flag, listOf, nonEmptyText, positive, text, uint32, uint64 } from './input.js';
 import { expressionJson, filterJson, jsonObject, JsonText, updateJson } from './json.js';
@@ -31,9 +31,11 @@ import type { Scope } from './scope.js';
 import { keepSpellings } from './spellings.js';
 import { Transactions } from './transactions.js';
 import type { Abortable, AbortableOrIndex, Page, Results } from './types.js';
+import { sleep } from './waiting.js';
 import { changeOf, Watch, WATCH, type WatchOptions } from './watch.js';
 
 const { method } = Broker;
+const INDEX_POLL_MS = 100;
 const FIND_ONE = { sort, projection, related: listOf(text), skip: uint64 };
 const DELETE_ONE = { ifRevision: uint64 };
 const UPDATE_ONE = { ifRevision: uint64, upsert: flag };
@@ -61,14 +63,17 @@ export class Collection<T extends object = Record<string, unknown>> {
     this.#collection = { service, collection };
   }
 
-  /** Creates the collection, or updates the given settings. Returns whether it is new. */
+  /**
+   * Creates the collection, or updates the given settings. Returns whether it is new. Waits until new unique indexes are
+   * built, and throws `Refused` if existing documents violate one.
+   */
   declare(options: Declaration = {}): Promise<boolean> {
     return this.#scope.write(async () => {
       const { scope, description, schema, schemaHint, indexes, allowRemoval, ...limits } = this.#scope.forCall(
         options,
         declarations.DECLARATION,
       );
-      const { created } = await scope.call(method.requestCollection, {
+      const { created, addedIndexes } = await scope.call(method.requestCollection, {
         ...this.#collection,
         description,
         schemaJson: schema,
@@ -80,8 +85,22 @@ export class Collection<T extends object = Record<string, unknown>> {
           .filter((field) => field.localName in limits)
           .map(({ name }) => name),
       });
+      if (!created && addedIndexes.length > 0) await this.#awaitUniqueIndexes(scope, addedIndexes);
       return created;
     });
+  }
+
+  /** A unique index whose build fails enforces nothing, and the caller would go on relying on it. */
+  async #awaitUniqueIndexes(scope: Scope, added: string[]): Promise<void> {
+    const request = { ...this.#collection, read: { mode: { case: 'linearizable', value: true } } } as const;
+    for (;;) {
+      const { name, indexes } = expected((await scope.call(method.showCollection, request)).collection);
+      const unique = indexes.filter(({ index }) => index?.unique && added.includes(index.name));
+      const broken = unique.find(({ failed }) => failed);
+      if (broken) throw refused(`the index ${broken.index?.name} of ${name} could not be built: ${broken.failed}`);
+      if (unique.every(({ ready }) => ready)) return;
+      await sleep(INDEX_POLL_MS, scope.signals);
+    }
   }
 
   /** The schema, indexes, limits and size of the collection. */

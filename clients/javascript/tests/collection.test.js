@@ -101,6 +101,15 @@ function suite(store, backend) {
     expect(await members.insertMany(twins)).toHaveLength(2);
   });
 
+  test('a unique index that documents violate is refused', async () => {
+    const guests = await declared('guests');
+    await guests.insertMany([1, 2].map((seat) => ({ email: 'a', seat })));
+    const unique = (fields) => guests.declare({ indexes: [{ fields, unique: true }] });
+    await expect(unique({ email: 1 })).rejects.toThrow(/email_1 of .* could not be built/);
+    await unique({ seat: 1 });
+    await expect(guests.insert({ seat: 2 })).rejects.toThrow('exists already');
+  });
+
   test('references are followed both ways', async () => {
     const teams = await declared('teams');
     const players = await declared('players', { schema: { fields: { team: { references: 'teams' } } } });

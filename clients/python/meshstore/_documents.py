@@ -16,11 +16,13 @@ from ._results import Entry, Pages, entry_of
 from ._typed import Decoder
 from ._watch import Watch
 from ._writes import write_operation
-from .errors import invalid, wrong_type
+from .errors import Refused, invalid, wrong_type
 
 T = TypeVar("T")
 
 Permission = Literal["read", "write", "admin"]
+
+_INDEX_POLL_S = 0.1
 
 
 class Index:
@@ -77,7 +79,7 @@ class Collection(Handle[M], Generic[M, T]):
         """Creates the collection, or updates the given settings, and returns its full name. A limit of 0 means unlimited.
 
         Raises `Refused` if the schema or an index omits a rule that the collection has, such as `unique`, unless `allow_removal`
-        is set.
+        is set. Waits until new unique indexes are built, and raises `Refused` if existing documents violate one.
         """
         ttl_ms = None if ttl is None else milliseconds("ttl", ttl)
         limits = {"ttl_ms": ttl_ms, "max_documents": max_documents, "max_bytes": max_bytes}
@@ -92,6 +94,8 @@ class Collection(Handle[M], Generic[M, T]):
             allow_removal=allow_removal,
             indexes=None if indexes is None else {"indexes": [_index(one) for one in as_list("indexes", indexes)]},
         )
+        if response["added_indexes"] and not response["created"]:
+            await self._await_unique_indexes(response["added_indexes"])
         return str(response["collection_id"])
 
     @write_operation
@@ -311,6 +315,18 @@ class Collection(Handle[M], Generic[M, T]):
 
     async def _call(self, method: str, **request: object) -> Fields:
         return await self._link.call(f"Broker/{method}", {**self._target, **request})
+
+    async def _await_unique_indexes(self, added: list[str]) -> None:
+        """A unique index whose build fails enforces nothing, and the caller would go on relying on it."""
+        while True:
+            collection = (await self._call("ShowCollection", read={"linearizable": True}))["collection"]
+            unique = [one for one in collection["indexes"] if one["index"]["unique"] and one["index"]["name"] in added]
+            for one in unique:
+                if one["failed"]:
+                    raise Refused(f"the index {one['index']['name']} of {collection['name']} could not be built: {one['failed']}")
+            if all(one["ready"] for one in unique):
+                return
+            await self._mode.sleep(_INDEX_POLL_S)
 
     async def _get(self, id: Id) -> Fields | None:
         request = {**self._target, "id": id_text(id)}

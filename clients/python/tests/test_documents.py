@@ -74,6 +74,16 @@ def test_a_declaration_drops_unique_only_if_that_is_allowed(things):
     assert len(things.insert_many([{"email": "a"}, {"email": "a"}])) == 2
 
 
+def test_a_unique_index_that_documents_violate_is_refused(things):
+    things.insert_many([{"email": "a", "number": 1}, {"email": "a", "number": 2}])
+    with pytest.raises(meshstore.Refused, match=r"email_1 of .* could not be built"):
+        things.declare(indexes=[Index("email", unique=True)])
+    things.delete({"number": 2})
+    things.declare(indexes=[Index("email", unique=True)])
+    with pytest.raises(meshstore.DuplicateKey):
+        things.insert({"email": "a"})
+
+
 def test_grants(db, name, things):
     theirs = db.as_service("other").collection(f"{name}.things")
     things.grant("other", "read")

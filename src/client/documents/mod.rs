@@ -88,15 +88,24 @@ impl Documents {
     }
 
     /// Creates the collection, or changes an existing one to match the declaration. What the declaration does not mention stays
-    /// as it is. Returns the full name, `service.collection`.
+    /// as it is. Returns the full name, `service.collection`. A declaration with a schema or a unique index waits until the indexes
+    /// that it adds are built.
     ///
     /// Errors: `InvalidArgument`; `PermissionDenied` if the collection belongs to another service; `Refused` if there are too
-    /// many collections, or if a schema or index omits a rule without [`allow_removal`](Declaration::allow_removal).
+    /// many collections, or if a schema or index omits a rule without [`allow_removal`](Declaration::allow_removal);
+    /// also `Refused` if existing documents violate a unique index, in which case the rest of the declaration remains in effect.
     pub async fn declare(&self, declaration: Declaration) -> Result<String> {
-        Ok(self.declare_as(declaration, false).await?.collection_id)
+        let may_be_unique =
+            declaration.schema.is_some() || declaration.indexes.iter().flatten().any(|index| index.unique);
+        let declared = self.declare_as(declaration, false).await?;
+        // A unique index whose build fails enforces nothing, and the caller would go on relying on it.
+        if may_be_unique && !declared.created && !declared.added_indexes.is_empty() {
+            self.until_built(&declared.added_indexes, |_| {}).await?;
+        }
+        Ok(declared.collection_id)
     }
 
-    /// Like [`declare`](Self::declare). With `drop_other_indexes`, indexes that are not declared are dropped.
+    /// Like [`declare`](Self::declare), but never waits. With `drop_other_indexes`, indexes that are not declared are dropped.
     pub async fn declare_as(
         &self,
         declaration: Declaration,
@@ -108,8 +117,7 @@ impl Documents {
             .await
     }
 
-    /// Like [`declare`](Self::declare), and waits until the new indexes are built. Only then do queries use them, and only then
-    /// does a unique index cover the documents that already existed.
+    /// Like [`declare`](Self::declare), but waits for all new indexes, so that queries use them.
     ///
     /// Errors: as for [`declare`](Self::declare); `Refused`, with the reason, if an index cannot be built. The rest of the
     /// declaration remains in effect.

@@ -37,7 +37,7 @@ async fn an_index_is_complete_despite_leader_kills_during_its_build() {
     things.declare(Declaration::new()).await.unwrap();
     insert(&things, 0, DOCUMENTS).await;
     let unique = IndexSpec::ascending("number").unique();
-    things.declare(Declaration::new().index(IndexSpec::ascending("n")).index(unique)).await.unwrap();
+    things.declare_as(Declaration::new().index(IndexSpec::ascending("n")).index(unique), false).await.unwrap();
     for round in 0..2 {
         let begun = |index: &CollectionIndex| index.built > 0 || index.state == IndexState::Ready;
         until("the indexes to be begun", async || indexes(&things).await?.iter().any(begun).then_some(())).await;

@@ -427,7 +427,7 @@ async fn an_index_on_existing_documents_is_built_in_the_background(client: &Clie
         .index(IndexSpec::ascending("list"))
         .index(IndexSpec::ascending("n").only(json!({"open": true}).to_string()).named("open"))
         .index(IndexSpec::ascending("n").unique().named("twice"));
-    events.declare(declaration).await.unwrap();
+    events.declare_as(declaration, false).await.unwrap();
     // Queries return correct results while the indexes are being built.
     let filter = json!({"list": {"$lte": -390}});
     let writer = tokio::spawn({
@@ -458,6 +458,8 @@ async fn an_index_on_existing_documents_is_built_in_the_background(client: &Clie
     assert_eq!(ids(&partial.documents), ["e0008", "e1008", "e2008"]);
     // A failed unique index does not restrict writes. It is built again when it is declared again after the duplicates are gone.
     events.insert(&json!({"n": 1})).await.unwrap();
+    let again = events.declare(Declaration::new().index(IndexSpec::ascending("n").unique().named("twice"))).await;
+    assert!(matches!(&again, Err(Error::Refused(reason)) if reason.contains("could not be built")), "{again:?}");
     events.delete(&json!({"n": {"$gte": 0}, "_id": {"$gte": "e1"}})).await.unwrap();
     events.delete(&json!({"_id": {"$lt": "e"}, "n": 1})).await.unwrap();
     events.declare(Declaration::new().index(IndexSpec::ascending("n").unique().named("twice"))).await.unwrap();

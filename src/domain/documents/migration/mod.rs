@@ -20,6 +20,7 @@ mod erase;
 mod field_exists;
 mod job;
 pub mod losses;
+mod object_filters;
 mod plan;
 
 use std::collections::BTreeSet;
@@ -298,6 +299,7 @@ pub fn begin(view: &View, actor: &Actor, new: &NewMigration, author: &str) -> Re
             ),
         }));
     }
+    object_filters::check(&file)?;
     let context = Context { digits, is_undo: false };
     let plan = Plan::new(view, actor, &file.up, context)?;
     let planned = plan.planned.clone();

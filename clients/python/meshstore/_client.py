@@ -248,7 +248,12 @@ class Store(Data[M]):
         an `error`. A collection fails if it would lose an index or a rule that the manifest omits, unless `allow_removal` is set.
         """
         manifest = manifest if isinstance(manifest, str) else _json.dumps_object("manifest", manifest)
-        request = {"service": self._link.service, "manifest": manifest, "dry_run": dry_run, "allow_removal": allow_removal}
+        request = {
+            "service": self._link.service,
+            "manifest": manifest,
+            "dry_run": dry_run,
+            "allow_removal": allow_removal,
+        }
         return await self._link.call("Broker/ApplyManifest", request)
 
     @operation

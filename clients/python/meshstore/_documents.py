@@ -323,7 +323,8 @@ class Collection(Handle[M], Generic[M, T]):
             unique = [one for one in collection["indexes"] if one["index"]["unique"] and one["index"]["name"] in added]
             for one in unique:
                 if one["failed"]:
-                    raise Refused(f"the index {one['index']['name']} of {collection['name']} could not be built: {one['failed']}")
+                    name = one["index"]["name"]
+                    raise Refused(f"the index {name} of {collection['name']} could not be built: {one['failed']}")
             if all(one["ready"] for one in unique):
                 return
             await self._mode.sleep(_INDEX_POLL_S)

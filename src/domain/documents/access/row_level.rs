@@ -162,7 +162,11 @@ impl RowFilter {
             Principal::Service(name) if is_service_name(name) => name.clone(),
             other => other.to_string(),
         };
-        Ok(Self { field: field.into(), name, matcher: Matcher::parse(&owner_filter(field, principal).to_string())? })
+        Ok(Self {
+            field: field.into(),
+            name,
+            matcher: Matcher::parse_stored(&owner_filter(field, principal).to_string())?,
+        })
     }
 
     /// The matcher for the documents that the caller owns.

@@ -6,6 +6,7 @@ use meshstore_api::{Error, Result, model::schema::FieldType};
 
 use super::{
     accumulator::Function,
+    addends::Addends,
     budget::Budget,
     date_trunc::DateTrunc,
     pipeline::{check_member_name, members, string, unsupported},
@@ -13,7 +14,10 @@ use super::{
     types::{Input, Types},
 };
 use crate::{
-    documents::json::{extended, path::Path},
+    documents::json::{
+        extended,
+        path::{self, Path},
+    },
     query::{
         json_scanner::JsonScanner,
         value::{self, Segment},
@@ -41,6 +45,7 @@ enum Node {
         function: Function,
         list: Box<Expression>,
         location: String,
+        addends: Option<Addends>,
     },
 }
 
@@ -132,7 +137,8 @@ impl Expression {
                 };
                 let list = Box::new(Self::parse(location, list, input)?);
                 let types = function.result_types(&list.types);
-                Ok(Self { node: Node::Accumulate { function, list, location: location.into() }, types })
+                let addends = Addends::of(function, location);
+                Ok(Self { node: Node::Accumulate { function, list, location: location.into(), addends }, types })
             }
         }
     }
@@ -140,6 +146,11 @@ impl Expression {
     /// Errors: `InvalidArgument` if an operator gets a value that it does not accept; any error of the budget.
     pub(super) fn evaluate<'a>(&'a self, row: &'a Row<'_>, budget: &Budget<'_>) -> Result<Json<'a>> {
         self.node.evaluate(row, budget)
+    }
+
+    /// Called after the last document. Errors: those of [`Addends::finish`].
+    pub(super) fn finish(&self) -> Result<()> {
+        self.node.finish()
     }
 
     /// The `_id` of a document's group. As in MongoDB, a missing value becomes null, even if it is the only member of
@@ -157,6 +168,19 @@ impl Expression {
 }
 
 impl Node {
+    fn finish(&self) -> Result<()> {
+        match self {
+            Self::Constant(_) | Self::Root | Self::Field(_) => Ok(()),
+            Self::Object(members) => members.iter().try_for_each(|(_, node)| node.finish()),
+            Self::List(elements) => elements.iter().try_for_each(Self::finish),
+            Self::DateTrunc(_, date) => date.finish(),
+            Self::Accumulate { list, addends, .. } => {
+                list.finish()?;
+                addends.as_ref().map_or(Ok(()), Addends::finish)
+            }
+        }
+    }
+
     fn evaluate<'a>(&'a self, row: &'a Row<'_>, budget: &Budget<'_>) -> Result<Json<'a>> {
         let value = match self {
             Self::Constant(text) => Some(text.into()),
@@ -165,6 +189,9 @@ impl Node {
                 let Some((first, rest)) = path.split_first() else { return Ok(None) };
                 let member = row.member(first.name());
                 budget.work(member.map_or(0, str::len))?;
+                if member.is_none() && !rest.is_empty() && row.member(&path::to_dotted(path)).is_some() {
+                    return Err(path::unescaped_dot("pipeline", path));
+                }
                 return member.map_or(Ok(None), |member| follow(member, rest));
             }
             Self::Field(builtin) => row.builtin(builtin),
@@ -188,9 +215,9 @@ impl Node {
                 None | Some("null") => Some(NULL),
                 Some(date) => Some(truncation.apply(date)?.into()),
             },
-            Self::Accumulate { function, list, location } => {
+            Self::Accumulate { function, list, location, addends } => {
                 let values = list.evaluate(row, budget)?.unwrap_or(NULL);
-                accumulate(*function, &values, &list.types, location)?.map(Into::into)
+                accumulate(*function, &values, &list.types, location, addends.as_ref())?.map(Into::into)
             }
         };
         budget.work(value.as_deref().map_or(0, str::len))?;
@@ -217,7 +244,13 @@ fn follow<'a>(text: &'a str, path: &[Segment]) -> Result<Json<'a>> {
 }
 
 /// Applies a function to the elements of a list, or to a single value.
-fn accumulate(function: Function, values: &str, types: &Types, location: &str) -> Result<Option<String>> {
+fn accumulate(
+    function: Function,
+    values: &str,
+    types: &Types,
+    location: &str,
+    addends: Option<&Addends>,
+) -> Result<Option<String>> {
     let is_list = values.starts_with('[');
     let mut elements = JsonScanner(values).elements().chain((!is_list).then_some(values));
     match function {
@@ -229,7 +262,10 @@ fn accumulate(function: Function, values: &str, types: &Types, location: &str) -
         _ => {
             let mut accumulator = function.begin();
             let mut buffer = Vec::new();
-            elements.try_for_each(|element| accumulator.add(Some(element), types, &mut buffer))?;
+            for element in elements {
+                addends.map_or(Ok(()), |addends| addends.observe(element))?;
+                accumulator.add(Some(element), types, &mut buffer)?;
+            }
             accumulator.finish(types).map(Some)
         }
     }

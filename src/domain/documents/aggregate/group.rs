@@ -6,6 +6,7 @@ use meshstore_api::{Error, Result};
 
 use super::{
     accumulator::{Accumulator, Function},
+    addends::Addends,
     budget::OVERHEAD,
     expression::Expression,
     key,
@@ -34,6 +35,7 @@ struct Output {
     name: String,
     function: Function,
     argument: Expression,
+    addends: Option<Addends>,
 }
 
 struct Group {
@@ -77,7 +79,8 @@ impl Output {
             }
             (_, Some(function)) => (function, operand),
         };
-        Ok(Self { name, function, argument: Expression::parse(&location, operand, input)? })
+        let argument = Expression::parse(&location, operand, input)?;
+        Ok(Self { name, function, argument, addends: Addends::of(function, &location) })
     }
 }
 
@@ -106,8 +109,11 @@ impl Stage for Grouping {
             }
         };
         let accumulators = group.map(|group| group.accumulators.as_mut()).unwrap_or_default();
-        for (Output { argument, .. }, accumulator) in outputs.iter().zip(accumulators) {
+        for (Output { argument, addends, .. }, accumulator) in outputs.iter().zip(accumulators) {
             let value = argument.evaluate(row, budget)?;
+            if let (Some(addends), Some(value)) = (addends, value.as_deref()) {
+                addends.observe(value)?;
+            }
             budget.release(accumulator.bytes());
             accumulator.add(value.as_deref(), &argument.types, key_buffer)?;
             budget.hold(accumulator.bytes())?;
@@ -116,6 +122,11 @@ impl Stage for Grouping {
     }
 
     fn finish(&mut self, next: &mut Next<'_>) -> Result<()> {
+        self.id.finish()?;
+        for Output { argument, addends, .. } in &self.outputs {
+            argument.finish()?;
+            addends.as_ref().map_or(Ok(()), Addends::finish)?;
+        }
         next.budget.release(mem::take(&mut self.positions).keys().map(|key| key.len()).sum());
         let mut flow = Flow::Continue;
         for group in mem::take(&mut self.groups) {

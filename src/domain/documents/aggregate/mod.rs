@@ -12,6 +12,7 @@
 //!   already returned.
 
 mod accumulator;
+mod addends;
 mod budget;
 mod date_trunc;
 mod expression;

@@ -118,6 +118,10 @@ impl Stage for Project {
         let result = self.object(&self.fields, &row.to_json(), row, next.budget)?;
         next.push_computed(&result)
     }
+
+    fn finish(&mut self, _: &mut Next<'_>) -> Result<()> {
+        self.fields.finish()
+    }
 }
 
 impl Fields {
@@ -130,6 +134,7 @@ impl Fields {
         for (name, text) in entries {
             let location = format!("{location}.{name}");
             let path = [prefix, &path::segments(&location, &name)?].concat();
+            path::check_dots(&location, &path)?;
             if path.len() > MAX_DEPTH {
                 return Err(Error::invalid(location, "", format!("must be at most {MAX_DEPTH} levels deep")));
             }
@@ -167,6 +172,14 @@ impl Fields {
 
     fn get(&self, name: &str) -> Option<&Rule> {
         self.0.iter().find(|(field_name, _)| field_name == name).map(|(_, rule)| rule)
+    }
+
+    fn finish(&self) -> Result<()> {
+        self.0.iter().try_for_each(|(_, rule)| match rule {
+            Rule::Compute(expression) => expression.finish(),
+            Rule::Nested(inner) => inner.finish(),
+            Rule::Keep | Rule::Drop => Ok(()),
+        })
     }
 
     fn computes(&self) -> bool {

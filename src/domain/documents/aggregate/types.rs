@@ -74,7 +74,10 @@ impl Input {
 
     /// Parses the name of a field. Errors: `InvalidArgument` naming `location`.
     pub(super) fn path(&self, location: &str, name: &str) -> Result<Path> {
-        if self.is_stored { path::parse(location, name) } else { path::segments(location, name).map(Path::Member) }
+        let path =
+            if self.is_stored { path::parse(location, name)? } else { Path::Member(path::segments(location, name)?) };
+        path.check_dots(location)?;
+        Ok(path)
     }
 
     pub(super) fn types_at(&self, path: &Path) -> Types {

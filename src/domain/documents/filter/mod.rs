@@ -82,7 +82,7 @@ pub(super) fn members<'a>(location: &str, text: &'a str) -> Result<BTreeMap<Stri
 impl Matcher {
     /// Parses a filter from JSON; an empty text matches everything. Errors: `InvalidArgument` naming the location.
     pub(super) fn parse(text: &str) -> Result<Self> {
-        Self::parse_with(Parser::new(Subject::Documents), text)?.with_ids_as_text()
+        Self::parse_with(Parser::new(Subject::Documents), text)?.with_checked_dots()?.with_ids_as_text()
     }
 
     /// Parses the filter of an index, a check or a migration. Its meaning must never change, so ids are not converted
@@ -93,7 +93,17 @@ impl Matcher {
 
     /// Parses a filter for objects that have no built-in fields.
     pub(super) fn parse_for_objects(text: &str) -> Result<Self> {
-        Self::parse_with(Parser::new(Subject::Objects), text)
+        Self::parse_with(Parser::new(Subject::Objects), text)?.with_checked_dots()
+    }
+
+    /// Errors: those of [`Path::check_dots`].
+    fn with_checked_dots(self) -> Result<Self> {
+        let mut checked = Ok(());
+        self.root.any_field(&mut |path, _| {
+            checked = path.check_dots("filter");
+            checked.is_err()
+        });
+        checked.map(|()| self)
     }
 
     fn parse_with(mut parser: Parser, text: &str) -> Result<Self> {

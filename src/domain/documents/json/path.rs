@@ -123,6 +123,29 @@ pub(crate) fn parse(location: &str, name: &str) -> Result<Path> {
     }
 }
 
+/// Like [`parse`], for a path in a request: it is [checked for stray dots](check_dots), too.
+pub(crate) fn parse_requested(location: &str, name: &str) -> Result<Path> {
+    let path = parse(location, name)?;
+    path.check_dots(location)?;
+    Ok(path)
+}
+
+/// Refuses a path with a space next to a dot, as in `Price (incl. VAT)`. That is one name, which would match nothing as a path.
+/// Stored definitions are not checked, since they must stay readable. Errors: `InvalidArgument` naming `location`.
+pub(crate) fn check_dots(location: &str, path: &[Segment]) -> Result<()> {
+    let has_space = |(left, right): (&Segment, &Segment)| left.name().ends_with(' ') || right.name().starts_with(' ');
+    if path.iter().zip(path.iter().skip(1)).any(has_space) { Err(unescaped_dot(location, path)) } else { Ok(()) }
+}
+
+/// The error for a path that is meant as one name with dots.
+pub(crate) fn unescaped_dot(location: &str, path: &[Segment]) -> Error {
+    let escaped = path.iter().map(ToString::to_string).collect::<Vec<_>>().join("\\.");
+    let quoted = serde_json::Value::from(escaped.as_str());
+    let rule =
+        format!("a dot leads into a nested field; for a dot in a name, write {escaped}, which is {quoted} in JSON");
+    Error::invalid(location, to_dotted(path), rule)
+}
+
 /// Parses a path into any value. Errors: `InvalidArgument` naming `location`.
 pub(crate) fn segments(location: &str, name: &str) -> Result<Vec<Segment>> {
     let invalid = |rule: String| Error::invalid(location, name, rule);
@@ -140,6 +163,14 @@ pub(crate) fn segments(location: &str, name: &str) -> Result<Vec<Segment>> {
 }
 
 impl Path {
+    /// See [`check_dots`].
+    pub(crate) fn check_dots(&self, location: &str) -> Result<()> {
+        match self {
+            Self::Member(path) => check_dots(location, path),
+            Self::Id | Self::Builtin(_) => Ok(()),
+        }
+    }
+
     /// The field that represents this path in indexes and query plans; `None` if it cannot be indexed.
     pub(crate) fn field(&self) -> Option<Field> {
         match self {

@@ -86,7 +86,7 @@ impl Order {
         let mut order: Vec<SortPath> = Vec::new();
         for (position, SortField { field, descending }) in sort.iter().enumerate() {
             let location = format!("sort[{position}]");
-            let path = path::parse(&location, field)?;
+            let path = path::parse_requested(&location, field)?;
             if order.iter().any(|earlier| earlier.path == path) {
                 return Err(Error::invalid(location, field, "must not appear twice"));
             }
@@ -568,7 +568,7 @@ pub fn misfits(view: &View, actor: &Actor, name: &str, after: &str) -> Result<(u
 /// values.
 pub fn distinct_values(view: &View, actor: &Actor, name: &str, field: &str, filter: &str) -> Result<Vec<String>> {
     let matcher = Matcher::parse(filter)?;
-    let path = path::parse("field", field)?;
+    let path = path::parse_requested("field", field)?;
     let collection = open_readable(view, actor, &actor.full_name(name)?)?;
     let restricted = row_level::restrict_for(view, actor, &collection, &matcher)?;
     let order = Order::default();

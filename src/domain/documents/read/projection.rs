@@ -37,7 +37,7 @@ impl Projection {
                     projection.without_id = location == "projection.exclude";
                     continue;
                 }
-                match path::parse(location, name)? {
+                match path::parse_requested(location, name)? {
                     Path::Member(path) if projection.include && location == "projection.exclude" => {
                         let rule = "cannot be excluded together with included fields; only _id can";
                         return Err(Error::invalid(location, path::to_dotted(&path), rule));

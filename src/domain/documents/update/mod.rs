@@ -79,6 +79,7 @@ impl Update {
     /// for the request, so that retries use the same time. The update may be empty. Errors: see [`Update::parse`].
     pub(super) fn parse_request(text: &str, new_id: &str) -> Result<Self> {
         let update = Self::parse_maybe_empty(text)?;
+        update.changes.iter().try_for_each(|change| path::check_dots("update", &change.path))?;
         Ok(match ulid::Ulid::from_string(new_id) {
             Ok(id) => update.with_time(id.timestamp_ms()),
             Err(_) => update,

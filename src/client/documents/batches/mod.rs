@@ -1,5 +1,7 @@
 //! Bulk inserts, updates and deletions, in batches: one transaction for each, since a single transaction is limited in size.
 
+mod insert;
+
 use std::{collections::BTreeMap, fmt};
 
 use meshstore_api::{
@@ -12,6 +14,7 @@ use meshstore_api::{
 use serde::Serialize;
 use serde_json::{json, value::RawValue};
 
+pub use self::insert::{BulkInsert, Checkpoint};
 use super::{CollectionName, Documents};
 
 /// How many documents are changed in one transaction, if they are small enough.

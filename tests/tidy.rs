@@ -38,6 +38,7 @@ const ALLOWED_USES: &[(&str, &[&str])] = &[
         ],
     ),
     ("object_store", &["src/server/backup/bucket.rs", "src/server/backup/location.rs"]),
+    ("encoding_rs", &["src/api/model/formats/text_file.rs"]),
     ("age", &["src/server/backup/encryption.rs"]),
     ("rcgen", &["src/platform/security/"]),
     ("serde_saphyr", &["src/domain/yaml/"]),

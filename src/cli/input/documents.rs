@@ -11,7 +11,7 @@ use meshstore_api::{
 };
 use meshstore_notation::{Document, csv, mongosh};
 
-use super::{file_argument, object, read, unreadable};
+use super::{file_argument, object, read, table_types::TableTypes, unreadable};
 use crate::{failure::Failure, output::Output};
 
 /// Maximum size of a CSV or TSV input, in bytes. It is held in memory, since a column's type depends on all its cells.
@@ -22,6 +22,7 @@ pub(crate) struct DocumentInput<'a> {
     /// `None` if the documents are given inline in the argument.
     path: Option<&'a str>,
     reader: Box<dyn Read>,
+    options: &'a csv::ReadOptions,
     /// The size of the input; `None` unless it is a regular file.
     pub(crate) bytes: Option<u64>,
     pub(crate) is_table: bool,
@@ -29,14 +30,14 @@ pub(crate) struct DocumentInput<'a> {
 
 /// A stream of documents.
 pub(crate) enum Source {
-    Json(Values<BufReader<Utf8<Box<dyn Read>>>>),
+    Json(Box<Values<BufReader<Utf8<Box<dyn Read>>>>>),
     Table(csv::Reader),
 }
 
 impl<'a> DocumentInput<'a> {
     /// Opens the input and detects its format. Errors: `Usage` if it is recognisably another kind of file, or if it is
     /// JSON and CSV options were given.
-    pub(crate) fn open(argument: &'a str, options: &csv::ReadOptions) -> Result<Self, Failure> {
+    pub(crate) fn open(argument: &'a str, options: &'a csv::ReadOptions) -> Result<Self, Failure> {
         let path = file_argument(argument)?;
         let mut bytes = None;
         let reader: Box<dyn Read> = match path {
@@ -49,7 +50,7 @@ impl<'a> DocumentInput<'a> {
             None => Box::new(Cursor::new(object(argument)?)),
         };
         let (head, rest) = split_head(reader).map_err(|error| unreadable(path.unwrap_or_default(), &error))?;
-        let has_options = *options != csv::ReadOptions::default();
+        let has_options = options.is_for_table();
         let is_table = match path {
             Some(path) => {
                 csv::is_table(path, &head, has_options).map_err(|reason| Failure::usage(reason).in_file(path))?
@@ -59,19 +60,23 @@ impl<'a> DocumentInput<'a> {
         if has_options && !is_table {
             return Err(Failure::usage("the options for CSV and TSV do not apply to JSON: leave them out"));
         }
-        Ok(Self { path, reader: Box::new(Cursor::new(head).chain(rest)), bytes, is_table })
+        if path.is_none() && options.encoding.is_some() {
+            return Err(Failure::usage("--encoding applies only to files and standard input: leave it out"));
+        }
+        Ok(Self { path, reader: Box::new(Cursor::new(head).chain(rest)), options, bytes, is_table })
     }
 
     /// Reads all documents of a non-tabular input: one document, a sequence, or an array. If `each` is set, malformed
     /// documents are passed through unchanged, so that they are rejected individually.
     pub(crate) fn read_all(self, each: bool) -> Result<Vec<String>, Failure> {
         let path = self.path.unwrap_or("the argument");
-        let text = text_file::text(read(path, self.reader, limits::VALUE_BYTES)?);
+        let bytes = read(path, self.reader, limits::VALUE_BYTES)?;
+        let text = self.options.decode(bytes.as_slice()).into_text(bytes.len());
         let text = text.map_err(|reason| Failure::usage(reason).in_file(path))?;
         let documents: Vec<Document> = match mongosh::Documents::new(&text).collect() {
             Ok(documents) => documents,
             Err(_) if each => {
-                let mut source = Source::json(Box::new(Cursor::new(text.clone())));
+                let mut source = Source::json(Box::new(Cursor::new(text.clone())), &csv::ReadOptions::default());
                 std::iter::from_fn(|| source.next_document().transpose()).collect::<Result<_, _>>()?
             }
             Err(reason) => return Err(super::invalid_notation("document", self.path, &reason)),
@@ -84,19 +89,15 @@ impl<'a> DocumentInput<'a> {
         })
     }
 
-    /// Converts the input into a document stream. A table is first validated as a whole, and the assumptions made in
-    /// parsing it are printed.
-    pub(crate) fn into_source(
-        self,
-        declared: &csv::Types,
-        options: &csv::ReadOptions,
-        out: &Output,
-    ) -> Result<Source, Failure> {
-        let Some(path) = self.path.filter(|_| self.is_table) else { return Ok(Source::json(self.reader)) };
-        let table = csv::Sheet::open(read(path, self.reader, TABLE_BYTES)?, options);
-        let table = table
-            .and_then(|sheet| sheet.into_reader(declared))
-            .map_err(|reason| Failure::usage(reason).in_file(path))?;
+    /// Converts the input into a document stream. A table is first validated as a whole, and the notes on it are printed.
+    pub(crate) async fn into_source(self, types: &mut TableTypes, out: &Output) -> Result<Source, Failure> {
+        let Some(path) = self.path.filter(|_| self.is_table) else {
+            return Ok(Source::json(self.reader, self.options));
+        };
+        let refusal = |reason: String| Failure::usage(reason).in_file(path);
+        let sheet = csv::Sheet::open(read(path, self.reader, TABLE_BYTES)?, self.options).map_err(refusal)?;
+        types.look_up(sheet.undeclared_fields(&types.declared).map_err(refusal)?).await?;
+        let table = sheet.into_reader(&types.declared, &mut types.stored).map_err(refusal)?;
         for note in &table.notes {
             out.assumption(&format!("{}: {note}", super::name(path)));
         }
@@ -115,8 +116,8 @@ fn split_head(reader: Box<dyn Read>) -> io::Result<(Vec<u8>, Box<dyn Read>)> {
 }
 
 impl Source {
-    pub(crate) fn json(reader: Box<dyn Read>) -> Self {
-        Self::Json(Values::new(BufReader::new(Utf8::new(reader)), limits::VALUE_BYTES))
+    pub(crate) fn json(reader: Box<dyn Read>, options: &csv::ReadOptions) -> Self {
+        Self::Json(Box::new(Values::new(BufReader::new(options.decode(reader)), limits::VALUE_BYTES)))
     }
 
     /// The next document; `None` after the last.

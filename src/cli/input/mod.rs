@@ -1,6 +1,6 @@
 //! Reads values from an argument, a file, or standard input.
 //!
-//! All commands read text through [`text_file`], which accepts what common editors write (UTF-16, byte order marks).
+//! All commands read text through [`text_file`], which accepts UTF-8 and whatever a byte order mark announces.
 //! Binary values are read unchanged. If a file fails to parse, [`FileKind`] detects whether it is a different kind of
 //! file.
 
@@ -18,6 +18,7 @@ pub(crate) mod pipe;
 pub(crate) mod projection;
 pub(crate) mod sort_order;
 pub(crate) mod table_options;
+pub(crate) mod table_types;
 pub(crate) mod trailing_options;
 
 use std::{

@@ -1,11 +1,13 @@
 //! The type of a column, and the values of its cells.
 //!
-//! A column without a declared type is text unless all its cells are numbers, booleans or JSON. So one `01234` keeps all
-//! postal codes text, and one `13/02/2026` determines how the other dates are read.
+//! A column without a declared type keeps the type that its field has in the stored documents. Otherwise its cells decide: it is
+//! text unless all are numbers, booleans or JSON, and one `13/02/2026` determines how the other dates are read. A few odd cells
+//! among numbers decide nothing, and are refused.
 
 use std::{
     borrow::Cow,
     collections::{BTreeMap, HashSet},
+    sync::Arc,
 };
 
 use serde_json::Value;
@@ -16,6 +18,7 @@ use super::{
     numbers::{self, DecimalMark},
     options::{OptionNames, ReadOptions},
     paths::{self, Step},
+    stored::{FieldPath, StoredType, StoredTypes},
 };
 use crate::syntax::quote;
 
@@ -127,49 +130,91 @@ pub(super) struct Column {
     pub(super) index: usize,
     pub(super) name: String,
     pub(super) path: Vec<Step>,
+    /// Its field, unless the schema declares that.
+    pub(super) undeclared_field: Option<FieldPath>,
     kind: Type,
+    /// The type that its values must keep.
+    stored: Option<StoredType>,
     decimal: Evidence<DecimalMark>,
     dates: Evidence<DateOrder>,
     chosen_dates: Option<DateOrder>,
     utc_offset: Option<String>,
+    nulls: Arc<[String]>,
     names: OptionNames,
+    is_empty: bool,
+    /// Whether a cell is neither empty nor null.
+    has_values: bool,
+    /// Whether a cell begins with an apostrophe.
+    has_marks: bool,
     /// How many cells are numbers, booleans or JSON.
     literals: usize,
-    texts: usize,
+    literal_type: Option<StoredType>,
     first_text: Option<Example>,
+    /// How many cells are another text than the first. So a repeated `n/a` does not make a column look like text.
+    other_texts: usize,
+    /// The length of the first cell.
+    width: Option<usize>,
+    /// Whether all cells are equally many digits, like postal codes.
+    fits_codes: bool,
     first_doubtful_number: Option<Example>,
     first_python_literal: Option<Example>,
     first_with_comma: Option<Example>,
-    /// Whether each number may also be a list of whole numbers.
+    /// Whether each number may also be a list of whole numbers, and the user has not named the decimal mark.
     fits_lists: bool,
 }
 
 impl Column {
-    pub(super) fn new(index: usize, name: String, path: Vec<Step>, kind: Type, options: &ReadOptions) -> Self {
+    pub(super) fn new(
+        index: usize,
+        name: String,
+        path: Vec<Step>,
+        kind: Type,
+        undeclared_field: Option<FieldPath>,
+        options: &ReadOptions,
+    ) -> Self {
         Self {
             index,
             path,
             name,
+            undeclared_field,
             kind,
+            stored: None,
             decimal: Evidence { proven: options.decimal, ..Evidence::new() },
             dates: Evidence { proven: options.dates, ..Evidence::new() },
             chosen_dates: options.dates,
             utc_offset: options.utc_offset.clone().map(|offset| offset.0),
+            nulls: options.nulls.clone(),
             names: options.names,
+            is_empty: true,
+            has_values: false,
+            has_marks: false,
             literals: 0,
-            texts: 0,
+            literal_type: None,
             first_text: None,
+            other_texts: 0,
+            width: None,
+            fits_codes: true,
             first_doubtful_number: None,
             first_python_literal: None,
             first_with_comma: None,
-            fits_lists: true,
+            fits_lists: options.decimal.is_none(),
         }
+    }
+
+    fn is_null(&self, text: &str) -> bool {
+        text == "null" || self.nulls.iter().any(|null| null == text)
     }
 
     /// Inspects a cell. All cells are inspected before any is converted.
     pub(super) fn observe(&mut self, line: u64, cell: &str) {
         let text = cell.trim();
-        if matches!(text, "" | "null") || cell.starts_with('\'') {
+        self.is_empty &= text.is_empty();
+        if text.is_empty() || self.is_null(text) {
+            return;
+        }
+        self.has_values = true;
+        if cell.starts_with('\'') {
+            self.has_marks = true;
             return;
         }
         match self.kind {
@@ -195,13 +240,15 @@ impl Column {
 
     fn observe_untyped(&mut self, line: u64, text: &str) {
         let example = || Example { line, text: text.into() };
+        let width = *self.width.get_or_insert(text.len());
+        self.fits_codes &= text.len() == width && text.bytes().all(|byte| byte.is_ascii_digit());
         if let Some(json) = escape::literal(text) {
-            self.literals += 1;
+            self.count_literal(&json);
             if matches!(json, Cow::Owned(_)) {
                 self.first_python_literal.get_or_insert_with(example);
             }
         } else if !numbers::looks_like_code(text) && self.observe_number(line, text) {
-            self.literals += 1;
+            self.count_literal(text);
             self.fits_lists &= numbers::may_be_list(text);
             if text.contains(',') {
                 self.first_with_comma.get_or_insert_with(example);
@@ -209,24 +256,37 @@ impl Column {
             if self.first_doubtful_number.is_none() && numbers::has_doubtful_exponent(text) {
                 self.first_doubtful_number = Some(example());
             }
-        } else {
-            self.texts += 1;
-            self.first_text.get_or_insert_with(example);
+        } else if self.first_text.get_or_insert_with(example).text != text {
+            self.other_texts += 1;
         }
     }
 
+    fn count_literal(&mut self, text: &str) {
+        self.literals += 1;
+        self.literal_type = self.literal_type.into_iter().chain(StoredType::of(text)).reduce(StoredType::and);
+    }
+
     /// Decides the types and conventions of all columns. An ambiguous column gets the convention that the others agree on.
-    pub(super) fn decide_all(columns: &mut [Self], separator: char, notes: &mut Vec<String>) -> Result<(), String> {
-        let with_texts = columns.iter().filter(|column| column.texts > 0);
+    /// `usual_mark` is the decimal mark that the separator suggests.
+    pub(super) fn decide_all(
+        columns: &mut [Self],
+        usual_mark: Option<DecimalMark>,
+        stored: &StoredTypes,
+        notes: &mut Vec<String>,
+    ) -> Result<(), String> {
+        let with_texts = columns.iter().filter(|column| column.first_text.is_some());
         let text_lists: HashSet<String> = with_texts.filter_map(|column| paths::element_name(&column.path)).collect();
-        notes.extend(columns.iter_mut().filter_map(|column| column.decide_type(&text_lists)));
-        let decimal = Self::common_decimal_mark(columns, separator, notes)?;
+        for column in columns.iter_mut() {
+            let stored = column.undeclared_field.as_ref().and_then(|field| stored.get(&field.name));
+            column.stored = stored.copied().filter(|stored| *stored != StoredType::Mixed);
+            notes.extend(column.decide_type(&text_lists)?);
+        }
+        let decimal = Self::common_decimal_mark(columns, usual_mark)?;
         let dates = unanimous(columns.iter().filter_map(|column| column.dates.proven));
         for column in columns {
-            notes.extend(decimal.and_then(|mark| column.adopt_decimal_mark(mark, separator)));
+            column.decide_decimal_mark(decimal, usual_mark)?;
+            notes.extend(column.note_list_as_thousands());
             column.dates.proven = column.dates.proven.or(dates);
-            notes.extend(column.assume_decimal_mark(separator)?);
-            notes.extend(column.note_list_as_thousands(separator));
             if let Evidence { proven: None, ambiguous: Some(Example { line, text }) } = &column.dates {
                 let option = column.names.dates;
                 let reason = format!("may have the day or the month first: set {option} to day-first or month-first");
@@ -236,30 +296,66 @@ impl Column {
         Ok(())
     }
 
-    /// Infers the type, and returns a note if another may be intended. `text_lists` names the lists that have text among their
-    /// elements.
-    fn decide_type(&mut self, text_lists: &HashSet<String>) -> Option<String> {
-        if self.kind != Type::Any {
-            return None;
+    /// Infers the type, and returns a note if that is not obvious. `text_lists` names the lists that have text among their
+    /// elements. Errors: the type is in doubt.
+    fn decide_type(&mut self, text_lists: &HashSet<String>) -> Result<Option<String>, String> {
+        if self.is_empty {
+            self.make_text();
+            return Ok(Some(format!(
+                "the column {} is empty, so no document gets its field",
+                display_text(&self.name)
+            )));
         }
-        let is_in_text_list = paths::element_name(&self.path).is_some_and(|list| text_lists.contains(&list));
-        if self.texts == 0 && self.literals > 0 && is_in_text_list {
+        if self.kind != Type::Any {
+            return Ok(None);
+        }
+        let has_only_literals = self.first_text.is_none() && self.literals > 0;
+        // Among literals, apostrophes show that an export has mixed types on purpose.
+        if self.stored == Some(StoredType::String) && !(has_only_literals && self.has_marks) {
+            self.make_text();
+            return Ok(self.note_text());
+        }
+        if !has_only_literals {
+            self.refuse_odd_text()?;
+            self.make_text();
+            return Ok(self.note_text());
+        }
+        if self.stored.is_none() && paths::element_name(&self.path).is_some_and(|list| text_lists.contains(&list)) {
             self.make_text();
             let reason =
                 format!("is text, like other elements of its list; a schema or {} sets the type", self.names.types);
-            return Some(format!("the column {} {reason}", display_text(&self.name)));
+            return Ok(Some(format!("the column {} {reason}", display_text(&self.name))));
         }
-        if self.texts == 0 && self.literals > 0 {
-            if let Some(example) = &self.first_python_literal {
-                return Some(self.note_type(example, "is read as a list or dict of Python"));
-            }
-            let reason = "is read as a number, but may be a code or have lost digits";
-            return Some(self.note_type(self.first_doubtful_number.as_ref()?, reason));
+        if let Some(example) = &self.first_doubtful_number {
+            return Err(self.ask_for_type(example, "may be a number, or a code that is written like one"));
         }
-        self.make_text();
+        let python_literal = self.first_python_literal.as_ref();
+        Ok(python_literal.map(|example| self.note_type(example, "is read as a list or dict of Python")))
+    }
+
+    /// Errors: a text would change the type of a stored field, or of a column that mostly has literals.
+    fn refuse_odd_text(&self) -> Result<(), String> {
+        let Some(Example { line, text }) = &self.first_text else { return Ok(()) };
+        let OptionNames { skip_lines, nulls, types, .. } = self.names;
+        let no_value = format!(
+            "add it to {nulls} if it means no value, or its line to {skip_lines} if that is no data, such as units"
+        );
+        let reason = match (self.stored, self.literal_type) {
+            (Some(stored), _) => format!("{}; or {no_value}", changes_stored_type(stored)),
+            (None, Some(others)) if self.literals > self.other_texts && !self.fits_codes => format!(
+                "is text among {}: {no_value}; or choose the column's type, such as string, with {types}",
+                others.plural()
+            ),
+            _ => return Ok(()),
+        };
+        Err(self.describe(*line, text, &reason))
+    }
+
+    /// A note if a column of text looks like something else.
+    fn note_text(&self) -> Option<String> {
         let example @ Example { text, .. } = self.first_text.as_ref()?;
-        let reason = if self.literals >= self.texts {
-            "makes the whole column text"
+        let reason = if self.fits_codes && self.literals > 0 {
+            "is a code, so the whole column is text"
         } else if dates::looks_local(text) {
             "looks like a date, but stays text"
         } else if numbers::looks_like_amount(text) {
@@ -275,107 +371,98 @@ impl Column {
         self.decimal = Evidence::new();
     }
 
+    /// The type that its field gets; `None` if no cell shows one.
+    pub(super) fn stored_type(&self) -> Option<StoredType> {
+        match self.kind {
+            _ if !self.has_values => None,
+            Type::Any if self.has_marks => Some(StoredType::Mixed),
+            Type::Any => self.literal_type,
+            Type::String | Type::Date | Type::Datetime => Some(StoredType::String),
+            Type::Integer | Type::Number => Some(StoredType::Number),
+            Type::Boolean => Some(StoredType::Boolean),
+            Type::Object => Some(StoredType::Object),
+            Type::Array => Some(StoredType::List),
+        }
+    }
+
     /// The first cell with a comma, if all numbers of the column could also be lists.
     fn possible_list(&self) -> Option<&Example> {
-        self.first_with_comma.as_ref().filter(|_| self.kind == Type::Any && self.fits_lists)
+        self.first_with_comma.as_ref().filter(|_| self.kind == Type::Any && self.stored.is_none() && self.fits_lists)
     }
 
-    /// The decimal mark that the columns agree on. Possible lists, like `22,80`, are weak evidence: unless the separator suggests
-    /// decimal commas, they stay text next to decimal points, and never turn `2.500` into 2500.
-    fn common_decimal_mark(
-        columns: &mut [Self],
-        separator: char,
-        notes: &mut Vec<String>,
-    ) -> Result<Option<DecimalMark>, String> {
-        let is_weak = |column: &Self| column.has_decimal_commas() && column.possible_list().is_some();
-        let strong = columns.iter().filter(|column| !is_weak(column)).filter_map(|column| column.decimal.proven);
-        let strong: Vec<DecimalMark> = strong.collect();
-        if separator != ';' && unanimous(strong.iter()) == Some(&DecimalMark::Point) {
-            for column in columns.iter_mut().filter(|column| is_weak(column)) {
-                let reason = "may be a list, and stays text, since other columns have decimal points";
-                notes.extend(column.possible_list().map(|example| column.note_type(example, reason)));
-                column.make_text();
-            }
+    /// The decimal mark that the columns agree on. Unless the separator suggests decimal commas, possible lists like `22,80` are weak
+    /// evidence, which settles no other column.
+    /// Errors: they may well be lists, since the separator or the other columns suggest decimal points.
+    fn common_decimal_mark(columns: &[Self], usual_mark: Option<DecimalMark>) -> Result<Option<DecimalMark>, String> {
+        let is_weak = |column: &&Self| {
+            usual_mark != Some(DecimalMark::Comma)
+                && column.decimal.proven == Some(DecimalMark::Comma)
+                && column.possible_list().is_some()
+        };
+        let strong =
+            unanimous(columns.iter().filter(|column| !is_weak(column)).filter_map(|column| column.decimal.proven));
+        if strong.or(usual_mark) == Some(DecimalMark::Point)
+            && let Some(column) = columns.iter().find(is_weak)
+            && let Some(example) = column.possible_list()
+        {
+            return Err(column.ask_for_type(example, "may be a number with a decimal comma, or a list"));
         }
-        let common = unanimous(columns.iter().filter_map(|column| column.decimal.proven));
-        let weak_column = columns.iter().find(|column| strong.is_empty() && is_weak(column));
-        let Some(weak_column) = weak_column else { return Ok(common) };
-        for column in columns.iter().filter(|column| column.decimal.proven.is_none()) {
-            let Some(Example { line, text }) = column.decimal.ambiguous.as_ref() else { continue };
-            let Some(thousands) = numbers::parse(text, DecimalMark::Comma).filter(|_| text.contains('.')) else {
-                continue;
-            };
-            let option = column.names.decimal;
-            let ambiguity = format!(
-                "the commas in the column {} may be decimal marks or make lists",
-                display_text(&weak_column.name)
-            );
-            if separator != ';' {
-                let reason =
-                    format!("may be a fraction or thousands, since {ambiguity}: set {option} to point or comma");
-                return Err(column.describe(*line, text, &reason));
-            }
-            let reason = format!("is read as {thousands}, but {ambiguity}; {option} names the decimal mark");
-            notes.push(column.describe(*line, text, &reason));
-        }
-        Ok(common)
+        Ok(strong)
     }
 
-    /// Returns a note if `80,443` is read as 80443. With `;` as the separator, [`Self::adopt_decimal_mark`] has already
-    /// added one.
-    fn note_list_as_thousands(&self, separator: char) -> Option<String> {
-        let example = self.possible_list().filter(|_| separator != ';' && !self.has_decimal_commas())?;
+    /// Chooses the decimal mark if no cell determines it: the `common` one of the other columns, or else the usual one.
+    /// Errors: a cell like `1.234` stays ambiguous. It is read as thousands only if other columns show that, and the separator
+    /// does not contradict them.
+    fn decide_decimal_mark(&mut self, common: Option<DecimalMark>, usual: Option<DecimalMark>) -> Result<(), String> {
+        if self.decimal.proven.is_some() {
+            return Ok(());
+        }
+        self.decimal.proven = common.or(usual);
+        let Some(Example { line, text }) = &self.decimal.ambiguous else { return Ok(()) };
+        let as_fraction = Some(if text.contains(',') { DecimalMark::Comma } else { DecimalMark::Point });
+        let is_settled = match common {
+            Some(_) => common == as_fraction || usual != as_fraction,
+            None => usual == as_fraction && self.kind != Type::Integer,
+        };
+        if is_settled {
+            return Ok(());
+        }
+        let reason = format!("may be a fraction or thousands: set {} to point or comma", self.names.decimal);
+        Err(self.describe(*line, text, &reason))
+    }
+
+    /// Returns a note if `80,443` is read as 80443.
+    fn note_list_as_thousands(&self) -> Option<String> {
+        let example = self.possible_list().filter(|_| self.decimal.proven == Some(DecimalMark::Point))?;
         let number = numbers::parse(&example.text, DecimalMark::Point)?;
-        Some(self.note_type(example, &format!("is read as {number}, but may be a list")))
+        Some(self.note_type(example, &format!("is read as {number}")))
     }
 
     fn note_type(&self, Example { line, text }: &Example, reason: &str) -> String {
         self.describe(*line, text, &format!("{reason}; a schema or {} sets the type", self.names.types))
     }
 
-    /// Adopts the decimal mark of the other columns, unless this one has its own. Returns a note if this resolves an
-    /// ambiguous cell with a mark that is unusual for the separator, since a `1.2` in another column may be a section
-    /// number. With `,` as the separator, the whole table gets a note instead.
-    fn adopt_decimal_mark(&mut self, mark: DecimalMark, separator: char) -> Option<String> {
-        if self.decimal.proven.is_some() {
-            return None;
-        }
-        self.decimal.proven = Some(mark);
-        let Example { line, text } = self.decimal.ambiguous.as_ref()?;
-        let number = numbers::parse(text, mark)?;
-        let is_unusual = (mark == DecimalMark::Comma) != (separator == ';');
-        let reason =
-            format!("is read as {number}, by the decimal mark of other columns; {} names another", self.names.decimal);
-        (is_unusual && separator != ',').then(|| self.describe(*line, text, &reason))
-    }
-
-    /// Chooses the decimal mark if no cell determines it: `1,234` is a fraction if the separator is `;`, and `1.234` is
-    /// a fraction with any other separator. Other ambiguous cells are an error.
-    fn assume_decimal_mark(&mut self, separator: char) -> Result<Option<String>, String> {
-        let Evidence { proven: None, ambiguous: Some(Example { line, text }) } = &self.decimal else { return Ok(None) };
-        let option = self.names.decimal;
-        let mark = if text.contains(',') { DecimalMark::Comma } else { DecimalMark::Point };
-        if (mark == DecimalMark::Comma) != (separator == ';') || self.kind == Type::Integer {
-            let reason = format!("may be a fraction or thousands: set {option} to point or comma");
-            return Err(self.describe(*line, text, &reason));
-        }
-        let reason = format!("is read as a fraction, not as thousands; {option} names the decimal mark");
-        let note = self.describe(*line, text, &reason);
-        self.decimal.proven = Some(mark);
-        Ok((separator != ',').then_some(note))
-    }
-
-    pub(super) fn has_decimal_commas(&self) -> bool {
-        matches!(self.kind, Type::Any | Type::Number) && self.decimal.proven == Some(DecimalMark::Comma)
+    fn ask_for_type(&self, Example { line, text }: &Example, reason: &str) -> String {
+        self.describe(
+            *line,
+            text,
+            &format!("{reason}: choose number or string for the column with {}", self.names.types),
+        )
     }
 
     /// The JSON of a cell; `None` if it is empty.
     pub(super) fn value(&self, line: u64, cell: &str) -> Result<Option<String>, String> {
         let cell = escape::unmark_inside(cell);
-        match cell.trim() {
-            "" => Ok(None),
-            "null" => Ok(Some("null".into())),
-            _ => self.convert(&cell).map(Some).map_err(|reason| self.describe(line, &cell, &reason)),
+        let json = match cell.trim() {
+            "" => return Ok(None),
+            text if self.is_null(text) => "null".into(),
+            _ => self.convert(&cell).map_err(|reason| self.describe(line, &cell, &reason))?,
+        };
+        match (self.stored, StoredType::of(&json)) {
+            (Some(stored), Some(kind)) if kind != stored => {
+                Err(self.describe(line, &cell, &changes_stored_type(stored)))
+            }
+            _ => Ok(Some(json)),
         }
     }
 
@@ -419,12 +506,22 @@ impl Column {
             Type::Object => json('{').ok_or("is not a JSON object"),
             Type::Array => json('[').ok_or("is not a JSON list like [\"a\", \"b\"]"),
         };
-        Ok(converted?)
+        let OptionNames { nulls, skip_lines, .. } = self.names;
+        converted.map_err(|rule| format!("{rule}: correct it, or add it to {nulls}, or its line to {skip_lines}"))
     }
 
     pub(super) fn describe(&self, line: u64, cell: &str, reason: &str) -> String {
         format!("line {line}, column {}: {} {reason}", display_text(&self.name), display_text(cell))
     }
+}
+
+/// Why a cell cannot go into a field of this type, and the ways forward.
+fn changes_stored_type(stored: StoredType) -> String {
+    format!(
+        "would change the type of the field, which holds {} so far: correct it, or convert the stored documents with a \
+         migration, or declare the field in the schema",
+        stored.plural()
+    )
 }
 
 fn unanimous<T: PartialEq>(mut votes: impl Iterator<Item = T>) -> Option<T> {

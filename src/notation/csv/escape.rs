@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use super::numbers;
+use super::{dates, numbers};
 use crate::{
     mongosh,
     syntax::{is_json, pattern},
@@ -35,7 +35,8 @@ fn needs_mark(text: &str) -> bool {
 }
 
 pub(super) fn mark(text: &str) -> String {
-    if needs_mark(text) { format!("'{text}") } else { text.into() }
+    // `31.01.2026` has only digits and dots, but nothing reads it as a number.
+    if needs_mark(text) && !dates::looks_local(text) { format!("'{text}") } else { text.into() }
 }
 
 pub(super) fn unmark(cell: &str) -> &str {

@@ -5,7 +5,7 @@ use std::path::Path;
 use meshstore_api::model::{file_kind::FileKind, text_file};
 
 use super::{
-    display_text, encoding, numbers,
+    display_text, numbers,
     options::{Limits, ReadOptions},
     records::{Position, Record, Records},
 };
@@ -18,7 +18,7 @@ const SAMPLE_ROWS: usize = 50;
 /// Distinguishes a table from JSON, by the name and the beginning of a file. Errors: the file is of another kind, such
 /// as a workbook.
 pub fn is_table(path: &str, head: &[u8], has_table_options: bool) -> Result<bool, String> {
-    encoding::refuse_workbook(head)?;
+    refuse_workbook(head)?;
     let text = text_file::beginning(head);
     if text.trim().is_empty() || text.trim_start().trim_start_matches('[').trim_start().starts_with('{') {
         return Ok(false);
@@ -33,6 +33,15 @@ pub fn is_table(path: &str, head: &[u8], has_table_options: bool) -> Result<bool
         Some(reason) if !text.starts_with("sep=") => Err(reason),
         _ => Ok(!has_json && looks_like_table(&text)),
     }
+}
+
+/// Refuses the files of Excel, LibreOffice and Numbers, by their first bytes.
+fn refuse_workbook(head: &[u8]) -> Result<(), String> {
+    if head.starts_with(b"PK\x03\x04") || head.starts_with(b"\xd0\xcf\x11\xe0") {
+        let advice = "in the spreadsheet, choose File > Save As (or Export, or Download) and the format CSV UTF-8";
+        return Err(format!("is a workbook or another archive, not text: {advice}"));
+    }
+    Ok(())
 }
 
 /// Whether most of the first rows have the same number of cells, and more than one.

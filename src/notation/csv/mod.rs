@@ -1,13 +1,13 @@
 //! CSV and TSV, as spreadsheets save and open them, and as pandas, Compass and mongoexport write them.
 //!
-//! On import, `encoding` decodes a file, `records` splits it into cells, `layout` finds the separator and the header,
-//! `column` decides the type of each column from all its cells, `paths` its field, and `read` makes the documents. Each
-//! assumption is reported as a note; an ambiguity that cannot be resolved is an error that names the option to set. `write`
-//! exports documents, and `escape` ensures that they are read back with the same values.
+//! On import, `records` splits a text into cells, `layout` finds the separator and the header, `totals` the rows that are no data,
+//! `column` decides the type of each column from all its cells and from what is `stored`, `paths` its field, and `read` makes the
+//! documents. Where a cell could be stored with a wrong value or type, the table is refused, and the error names the option to set.
+//! Notes only tell how the table was read. `write` exports documents, and `escape` ensures that they are read back with the same
+//! values.
 
 mod column;
 mod dates;
-mod encoding;
 mod escape;
 mod layout;
 mod numbers;
@@ -15,8 +15,10 @@ mod options;
 mod paths;
 mod read;
 mod records;
+mod stored;
 #[cfg(test)]
 mod tests;
+mod totals;
 mod write;
 
 use meshstore_api::model::text::{cell, visible};
@@ -26,8 +28,9 @@ pub use self::{
     dates::DateOrder,
     layout::is_table,
     numbers::DecimalMark,
-    options::{ColumnType, Encoding, Limits, OptionNames, ReadOptions, Separator, UtcOffset},
+    options::{ColumnType, Limits, OptionNames, ReadOptions, Separator, UtcOffset},
     read::{Reader, Sheet},
+    stored::{FieldPath, StoredType, StoredTypes},
     write::{Dialect, Writer},
 };
 

@@ -46,6 +46,14 @@ pub(super) fn has_doubtful_exponent(text: &str) -> bool {
     pattern!(r"^([0-9]+[eE][0-9]+|[0-9][.,][0-9]+E\+1[1-9])$").is_match(text)
 }
 
+/// A JSON value, with a [doubtful](has_doubtful_exponent) exponent spelled so that it is not: `1e+21` for `1e21`.
+pub(super) fn with_plain_exponent(json: &str) -> String {
+    match json.split_once(['e', 'E']).filter(|_| has_doubtful_exponent(json)) {
+        Some((mantissa, exponent)) => format!("{mantissa}e+{}", exponent.trim_start_matches('+')),
+        None => json.into(),
+    }
+}
+
 /// Whether a text is a number with a currency, a percent sign or a short unit.
 pub(super) fn looks_like_amount(text: &str) -> bool {
     pattern!(r"^-?([$€£¥]\s?-?[0-9][0-9.,]*|[0-9][0-9.,]*(\s?[$€£¥%]|\s[a-zA-Z]{1,3}))$").is_match(text)

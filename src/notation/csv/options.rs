@@ -1,6 +1,8 @@
 //! The options for what cannot be inferred from a table itself. Each is parsed from the text that a user gives.
 
-use std::str::FromStr;
+use std::{io::Read, str::FromStr, sync::Arc};
+
+use meshstore_api::model::text_file::{Encoding, Utf8};
 
 use super::{
     column::Type,
@@ -13,10 +15,16 @@ use super::{
 pub struct ReadOptions {
     /// The character between cells.
     pub separator: Option<Separator>,
-    /// The encoding of the file.
+    /// The encoding of a file without a byte order mark; UTF-8 by default.
     pub encoding: Option<Encoding>,
     /// The line with the names of the columns, from 1.
     pub header_line: Option<u64>,
+    /// The lines in which rows begin that are no data, such as units and totals.
+    pub skip_lines: Vec<u64>,
+    /// Whether rows that look like totals are data.
+    pub keep_totals: bool,
+    /// The cells that mean null, besides `null`.
+    pub nulls: Arc<[String]>,
     /// The decimal mark of numbers.
     pub decimal: Option<DecimalMark>,
     /// How to read dates like 01/02/2026.
@@ -31,12 +39,27 @@ pub struct ReadOptions {
     pub limits: Limits,
 }
 
+impl ReadOptions {
+    /// Whether an option is set that only a table can have.
+    pub fn is_for_table(&self) -> bool {
+        *self != Self { encoding: self.encoding, names: self.names, limits: self.limits, ..Self::default() }
+    }
+
+    /// Decodes a file, which need not be a table.
+    pub fn decode<R: Read>(&self, file: R) -> Utf8<R> {
+        Utf8::with_option(file, self.names.encoding, self.encoding)
+    }
+}
+
 /// The names under which the user knows the options. By default, the flags of the CLI.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "each field names the option of the same name")]
 pub struct OptionNames {
     pub encoding: &'static str,
     pub header_line: &'static str,
+    pub skip_lines: &'static str,
+    pub keep_totals: &'static str,
+    pub nulls: &'static str,
     pub decimal: &'static str,
     pub dates: &'static str,
     pub utc_offset: &'static str,
@@ -48,6 +71,9 @@ impl Default for OptionNames {
         Self {
             encoding: "--encoding",
             header_line: "--header-line",
+            skip_lines: "--skip-lines",
+            keep_totals: "--keep-totals",
+            nulls: "--null",
             decimal: "--decimal",
             dates: "--dates",
             utc_offset: "--utc-offset",
@@ -90,20 +116,6 @@ impl FromStr for Separator {
                 .map(Self)
                 .ok_or("must be one punctuation mark, such as ';', or the word tab"),
         }
-    }
-}
-
-/// An encoding of the WHATWG Encoding Standard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Encoding(pub(super) &'static encoding_rs::Encoding);
-
-impl FromStr for Encoding {
-    type Err = &'static str;
-
-    fn from_str(name: &str) -> Result<Self, Self::Err> {
-        encoding_rs::Encoding::for_label_no_replacement(name.as_bytes())
-            .map(Self)
-            .ok_or("must be an encoding, such as utf-8, windows-1252, windows-1251, macintosh, shift_jis or gbk")
     }
 }
 

@@ -1,16 +1,19 @@
 //! The rows of a table as documents. The whole table is checked before the first one is returned.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     mem::discriminant,
 };
 
 use super::{
     column::{Column, Type, Types},
-    display_text, encoding, escape, layout,
+    display_text, escape, layout,
+    numbers::DecimalMark,
     options::{Limits, ReadOptions},
     paths::{self, Step},
     records::{Position, Record, Records},
+    stored::{FieldPath, StoredTypes},
+    totals,
 };
 use crate::{
     Document, ids,
@@ -64,11 +67,26 @@ struct Rows {
     separator: char,
     position: Position,
     limits: Limits,
+    skipped_lines: BTreeSet<u64>,
 }
 
 impl Rows {
-    fn iter(&self) -> Records<'_> {
+    fn iter(&self) -> impl Iterator<Item = Result<Record<'_>, String>> {
+        self.with_skipped().filter(|row| !row.as_ref().is_ok_and(|row| self.skipped_lines.contains(&row.line)))
+    }
+
+    fn with_skipped(&self) -> Records<'_> {
         Records::new(&self.text, self.separator, self.position, self.limits)
+    }
+
+    /// Errors: a line that is to be skipped does not begin a row.
+    fn check_skipped_lines(&self, option: &str) -> Result<(), String> {
+        let mut rows = self.with_skipped();
+        for line in &self.skipped_lines {
+            let found = rows.find(|row| row.as_ref().map_or(true, |row| row.line == *line));
+            found.ok_or_else(|| format!("no row below the header begins in line {line}, which {option} names"))??;
+        }
+        Ok(())
     }
 }
 
@@ -78,13 +96,16 @@ impl<'o> Sheet<'o> {
     pub fn open(bytes: Vec<u8>, options: &'o ReadOptions) -> Result<Self, String> {
         let mut notes = Vec::new();
         let limits = options.limits;
-        let text = encoding::decode(bytes, options, &mut notes)?;
+        let text = options.decode(bytes.as_slice()).into_text(bytes.len())?;
+        drop(bytes);
         let separator = options.separator.map_or_else(|| layout::separator(&text, limits), |separator| separator.0);
         let Record { line, cells, end } = layout::header(&text, separator, options, &mut notes)?;
         let title = |cell: &str| (!cell.is_empty()).then(|| escape::unmark(&escape::unmark_inside(cell)).into());
         let mut titles: Vec<Option<String>> = cells.into_iter().map(|cell| title(&cell)).collect();
         while titles.pop_if(|title| title.is_none()).is_some() {}
-        let rows = Rows { text, separator, position: end, limits };
+        let skipped_lines = options.skip_lines.iter().copied().collect();
+        let rows = Rows { text, separator, position: end, limits, skipped_lines };
+        rows.check_skipped_lines(options.names.skip_lines)?;
         let mut header = Header { line, titles, has_row_numbers: false };
         notes.extend(header.find_index(&rows));
         Ok(Self { options, rows, header, notes })
@@ -95,31 +116,36 @@ impl<'o> Sheet<'o> {
         self.header.titles.iter().flatten().map(String::as_str)
     }
 
-    /// Decides the types of the columns, and checks all rows. Errors: a message that describes the problem, with its
-    /// line number.
-    pub fn into_reader(self, declared: &Types) -> Result<Reader, String> {
+    /// The fields whose types the schema leaves open, so that the stored documents decide them. Errors: the header is invalid.
+    pub fn undeclared_fields(&self, declared: &Types) -> Result<Vec<FieldPath>, String> {
+        let columns = columns(&self.header, declared, self.options, &mut Vec::new())?;
+        Ok(columns.into_iter().filter_map(|column| column.undeclared_field).collect())
+    }
+
+    /// Decides the types of the columns, and checks all rows. Adds the types of new fields to `stored`, for the next file.
+    /// Errors: a message that describes the problem, with its line number.
+    pub fn into_reader(self, declared: &Types, stored: &mut StoredTypes) -> Result<Reader, String> {
+        let usual_mark = self.usual_decimal_mark();
         let Self { options, rows, header, mut notes } = self;
         let mut columns = columns(&header, declared, options, &mut notes)?;
+        if !options.keep_totals {
+            totals::refuse(|| rows.iter().map_while(Result::ok), &options.skip_lines, options.names)?;
+        }
         let mut count = 0;
-        let mut last = None;
         let id_index = columns.iter().find(|column| column.name == "_id").map(|column| column.index);
         let mut id_note = None;
         for row in rows.iter() {
             let row = row?;
-            check_width(&row, &header)?;
+            check_width(&row, &header, options.names.skip_lines)?;
             columns.iter_mut().for_each(|column| column.observe(row.line, cell(&row, column)));
             id_note = id_note.or_else(|| note_numeric_id(&row, id_index?));
             count += 1;
-            last = Some(row);
         }
-        notes.extend(note_totals(&last.ok_or("has no rows below its header")?));
+        if count == 0 {
+            return Err("has no rows below its header".into());
+        }
         notes.extend(id_note);
-        Column::decide_all(&mut columns, rows.separator, &mut notes)?;
-        // With `,` as the separator, "1,2" could also be a list.
-        if rows.separator == ',' && options.decimal.is_none() && columns.iter().any(Column::has_decimal_commas) {
-            let option = options.names.decimal;
-            notes.push(format!("numbers are read with decimal commas; if that is wrong, set {option} to point"));
-        }
+        Column::decide_all(&mut columns, usual_mark, stored, &mut notes)?;
         let mut json_bytes = 0;
         for row in rows.iter() {
             json_bytes += document(&row?, &columns)?.len();
@@ -128,7 +154,22 @@ impl<'o> Sheet<'o> {
                 return Err(format!("has more than {max_mib} MiB of documents: split it, or import it with the CLI"));
             }
         }
+        for column in &columns {
+            if let (Some(field), Some(kind)) = (&column.undeclared_field, column.stored_type()) {
+                stored.entry(field.name.clone()).or_insert(kind);
+            }
+        }
         Ok(Reader { rows, columns, count, notes })
+    }
+
+    /// The decimal mark that goes with the separator. Spreadsheets write tabs in every locale, so tabs suggest one only in our own
+    /// exports.
+    fn usual_decimal_mark(&self) -> Option<DecimalMark> {
+        match self.rows.separator {
+            ';' => Some(DecimalMark::Comma),
+            '\t' if self.titles().next() != Some("_id") => None,
+            _ => Some(DecimalMark::Point),
+        }
     }
 }
 
@@ -138,7 +179,7 @@ pub struct Reader {
     columns: Vec<Column>,
     /// The total number of documents.
     pub count: usize,
-    /// The assumptions that were made, for the user to check.
+    /// How the table was read, where that is not obvious.
     pub notes: Vec<String>,
 }
 
@@ -194,8 +235,10 @@ fn columns(
     for (((index, title), name), path) in named().zip(names).zip(paths) {
         // Schema paths omit the lists that they pass through: `items.price`, not `items[].price`.
         let in_list = || declared.get(&paths::element_name(&path)?.replace("[].", "."));
-        let kind = *chosen.get(title).copied().or(declared.get(name)).or_else(in_list).unwrap_or(&Type::Any);
-        columns.push(Column::new(index, name.clone(), path, kind, options));
+        let declared_kind = declared.get(name).or_else(in_list);
+        let kind = *chosen.get(title).copied().or(declared_kind).unwrap_or(&Type::Any);
+        let undeclared_field = FieldPath::new(&path).filter(|_| declared_kind.is_none());
+        columns.push(Column::new(index, name.clone(), path, kind, undeclared_field, options));
     }
     Ok(columns)
 }
@@ -205,11 +248,14 @@ fn normalize_name(name: &str) -> String {
     pattern!("(.)[ _-]").replace_all(name, "$1").to_lowercase()
 }
 
-fn check_width(row: &Record, header: &Header) -> Result<(), String> {
+fn check_width(row: &Record, header: &Header, skip_option: &str) -> Result<(), String> {
     let line = row.line;
     if let Some(missing) = header.titles.iter().skip(row.cells.len()).flatten().next() {
         let last = display_text(row.filled().last().unwrap_or_default());
-        return Err(format!("line {line} ends after {last}, without a cell for the column {}", display_text(missing)));
+        let missing = display_text(missing);
+        return Err(format!(
+            "line {line} ends after {last}, without a cell for the column {missing}; if it is no data, add it to {skip_option}"
+        ));
     }
     let has_name =
         |index: usize| index == 0 && header.has_row_numbers || header.titles.get(index).is_some_and(Option::is_some);
@@ -229,12 +275,6 @@ fn check_width(row: &Record, header: &Header) -> Result<(), String> {
 fn note_numeric_id(row: &Record, index: usize) -> Option<String> {
     let id = row.cells.get(index).filter(|id| pattern!("^-?(0|[1-9][0-9]{0,18})$").is_match(id))?;
     Some(format!("line {}: {}", row.line, ids::note(id)))
-}
-
-fn note_totals(last: &Record) -> Option<String> {
-    let label = last.filled().next()?;
-    let is_total = pattern!("(?i)^((grand )?totals?|sum|summe|gesamt):?$").is_match(label);
-    is_total.then(|| format!("line {} looks like a row of totals, but becomes a document, too", last.line))
 }
 
 fn cell<'r>(row: &'r Record, column: &Column) -> &'r str {

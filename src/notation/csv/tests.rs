@@ -28,6 +28,8 @@ struct ReadExample {
     /// Instead of `text`: a character for each byte.
     bytes: String,
     fields: Value,
+    /// Documents that the collection has already.
+    stored: Vec<Value>,
     options: BTreeMap<String, String>,
     documents: Vec<String>,
     notes: Vec<String>,
@@ -52,6 +54,9 @@ fn options(provided: &BTreeMap<String, String>) -> ReadOptions {
             "separator" => options.separator = Some(text.parse().unwrap()),
             "encoding" => options.encoding = Some(text.parse().unwrap()),
             "header-line" => options.header_line = Some(text.parse().unwrap()),
+            "skip-lines" => options.skip_lines = text.split(',').map(|line| line.parse().unwrap()).collect(),
+            "keep-totals" => options.keep_totals = text.parse().unwrap(),
+            "null" => options.nulls = [text.clone()].into(),
             "decimal" => options.decimal = Some(text.parse().unwrap()),
             "dates" => options.dates = Some(text.parse().unwrap()),
             "utc-offset" => options.utc_offset = Some(text.parse().unwrap()),
@@ -63,7 +68,17 @@ fn options(provided: &BTreeMap<String, String>) -> ReadOptions {
 }
 
 fn read(bytes: impl Into<Vec<u8>>, schema: &str, options: &ReadOptions) -> Result<Reader, String> {
-    Sheet::open(bytes.into(), options)?.into_reader(&declared_types(schema))
+    read_next_to(&[], bytes.into(), schema, options)
+}
+
+fn read_next_to(stored: &[Value], bytes: Vec<u8>, schema: &str, options: &ReadOptions) -> Result<Reader, String> {
+    is_table("a.csv", &bytes, true)?;
+    let sheet = Sheet::open(bytes, options)?;
+    let declared = declared_types(schema);
+    let stored: Vec<String> = stored.iter().map(Value::to_string).collect();
+    let with_type = |field: FieldPath| field.type_in(stored.iter().map(String::as_str)).map(|kind| (field.name, kind));
+    let mut types: StoredTypes = sheet.undeclared_fields(&declared)?.into_iter().filter_map(with_type).collect();
+    sheet.into_reader(&declared, &mut types)
 }
 
 fn documents(reader: Reader) -> Vec<String> {
@@ -91,7 +106,12 @@ fn assert_round_trips(original: &[String]) {
 fn tables_are_read_or_refused() {
     for (name, example) in examples().read {
         let bytes: Vec<u8> = example.text.bytes().chain(example.bytes.chars().map(|char| char as u8)).collect();
-        match read(bytes, &json!({ "fields": example.fields }).to_string(), &options(&example.options)) {
+        match read_next_to(
+            &example.stored,
+            bytes,
+            &json!({ "fields": example.fields }).to_string(),
+            &options(&example.options),
+        ) {
             Err(reason) => assert!(example.error.is_some_and(|part| reason.contains(&part)), "{name}: {reason}"),
             Ok(reader) => {
                 let notes = &reader.notes;
@@ -110,6 +130,25 @@ fn tables_are_written() {
         assert_eq!(written(&example.documents, dialect), example.lines, "{name}");
         assert_round_trips(&example.documents);
     }
+}
+
+#[test]
+fn the_first_of_two_files_sets_the_types_of_the_second() {
+    let options = ReadOptions::default();
+    let mut types = StoredTypes::new();
+    let mut next =
+        |table: &str| Sheet::open(table.into(), &options)?.into_reader(&Types::new(), &mut types).map(documents);
+    next("sku,n,note\n0042,1,null").unwrap();
+    assert_eq!(next("sku,n,note\n1200,2,3").unwrap(), [r#"{"sku":"1200","n":2,"note":3}"#]);
+    assert!(next("sku,n\n1,few").unwrap_err().contains("holds numbers so far"));
+}
+
+#[test]
+fn exports_keep_the_order_of_fields_and_are_read_without_options() {
+    let original = [r#"{"_id":"a","n":1e21}"#, r#"{"_id":"b","day":"31.01.2026","n":4.5E+12}"#].map(String::from);
+    let lines = written(&original, DIALECTS[0]);
+    assert_eq!(lines, ["_id,day,n", "a,,1e+21", "b,31.01.2026,4.5e+12"]);
+    assert_eq!(read(lines.join("\n"), "", &ReadOptions::default()).unwrap().count, 2);
 }
 
 #[test]

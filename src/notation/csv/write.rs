@@ -2,7 +2,13 @@
 
 use std::collections::HashMap;
 
-use super::{escape, layout::SEPARATORS, numbers::DecimalMark, paths, read::MAX_DEPTH};
+use super::{
+    escape,
+    layout::SEPARATORS,
+    numbers::{self, DecimalMark},
+    paths,
+    read::MAX_DEPTH,
+};
 use crate::syntax::members;
 
 /// The estimated memory of a field, excluding its names, in bytes.
@@ -23,6 +29,8 @@ pub struct Writer {
     /// The members of the rows, in the order in which they first appear.
     fields: Vec<Field>,
     positions: HashMap<String, usize>,
+    /// The positions of the fields, in the order of the columns.
+    order: Vec<usize>,
     memory_bytes: usize,
     marks_empty_texts: bool,
 }
@@ -40,7 +48,14 @@ struct Field {
 impl Writer {
     /// Begins a table without columns.
     pub fn new(dialect: Dialect) -> Self {
-        Self { dialect, fields: Vec::new(), positions: HashMap::new(), memory_bytes: 0, marks_empty_texts: true }
+        Self {
+            dialect,
+            fields: Vec::new(),
+            positions: HashMap::new(),
+            order: Vec::new(),
+            memory_bytes: 0,
+            marks_empty_texts: true,
+        }
     }
 
     /// Writes empty strings as empty cells, without an apostrophe. Use it for listings in which an empty string means
@@ -49,19 +64,34 @@ impl Writer {
         Self { marks_empty_texts: false, ..self }
     }
 
-    /// Adds the columns that an object needs. Errors: the text is not a JSON object.
+    /// Adds the columns that an object needs. A new column goes before the next member that has one already, so a field that the
+    /// first rows lack keeps its place. Errors: the text is not a JSON object.
     pub fn observe(&mut self, object: &str) -> Result<(), &'static str> {
+        let mut new = Vec::new();
         for (name, json) in members(object).ok_or("a row is not a JSON object")? {
-            if let Some(field) = self.positions.get(&name).and_then(|position| self.fields.get_mut(*position)) {
+            if let Some(position) = self.positions.get(&name).copied()
+                && let Some(field) = self.fields.get_mut(position)
+            {
                 field.observe(json);
+                if !new.is_empty()
+                    && let Some(column) = self.order.iter().position(|other| *other == position)
+                {
+                    self.order.splice(column..column, new.drain(..));
+                }
             } else {
+                new.push(self.fields.len());
                 self.positions.insert(name.clone(), self.fields.len());
                 let field = Field::new(name, json, 1);
                 self.memory_bytes += field.memory_bytes(0);
                 self.fields.push(field);
             }
         }
+        self.order.append(&mut new);
         Ok(())
+    }
+
+    fn columns(&self) -> impl Iterator<Item = &Field> {
+        self.order.iter().filter_map(|position| self.fields.get(*position))
     }
 
     /// About how much memory the columns and the header take.
@@ -71,14 +101,14 @@ impl Writer {
 
     /// The names of the columns; `None` if there are none.
     pub fn header(&self) -> Option<String> {
-        let titles: Vec<String> = self.fields.iter().flat_map(|field| field.titles(&[])).collect();
+        let titles: Vec<String> = self.columns().flat_map(|field| field.titles(&[])).collect();
         (!titles.is_empty()).then(|| titles.join(&self.dialect.separator.to_string()))
     }
 
     /// The row of an object that was observed.
     pub fn row(&self, object: &str) -> String {
         let mut cells = Vec::with_capacity(self.fields.len());
-        push_cells(&self.fields, object, self.dialect.decimal, &mut cells);
+        push_cells(&mut self.columns(), object, self.dialect.decimal, &mut cells);
         if !self.marks_empty_texts {
             cells.iter_mut().filter(|cell| *cell == "'").for_each(String::clear);
         }
@@ -136,8 +166,8 @@ impl Field {
                 text_cell(&if self.has_literals { format!("'{text}") } else { escape::mark(&text) })
             }
             Some('[' | '{') => text_cell(json),
-            _ if decimal == DecimalMark::Comma => json.replace('.', ","),
-            _ => json.into(),
+            _ if decimal == DecimalMark::Comma => numbers::with_plain_exponent(json).replace('.', ","),
+            _ => numbers::with_plain_exponent(json),
         }
     }
 }
@@ -146,13 +176,13 @@ fn is_literal(json: &str) -> bool {
     json != "null" && !json.starts_with('"')
 }
 
-fn push_cells(fields: &[Field], object: &str, decimal: DecimalMark, cells: &mut Vec<String>) {
+fn push_cells(fields: &mut dyn Iterator<Item = &Field>, object: &str, decimal: DecimalMark, cells: &mut Vec<String>) {
     let values: HashMap<String, &str> = members(object).into_iter().flatten().collect();
     for field in fields {
         let json = values.get(&field.name).copied().unwrap_or_default();
         match field.inner.is_empty() {
             true => cells.push(field.cell(json, decimal)),
-            false => push_cells(&field.inner, json, decimal, cells),
+            false => push_cells(&mut field.inner.iter(), json, decimal, cells),
         }
     }
 }

@@ -92,7 +92,6 @@ fn encodings(text: &str) -> Vec<(&'static str, Vec<u8>)> {
         ("without the last line end", text.trim_end().into()),
         ("as UTF-16", utf16(&marked, u16::to_le_bytes)),
         ("as UTF-16 the other way round", utf16(&marked, u16::to_be_bytes)),
-        ("as UTF-16 without a mark", utf16(&windows, u16::to_le_bytes)),
     ]
 }
 

@@ -8,6 +8,7 @@ mod file_encodings;
 mod files;
 mod filters;
 mod first_steps;
+mod imports;
 mod lists;
 mod long_running;
 mod mailboxes;

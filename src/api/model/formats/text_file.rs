@@ -1,13 +1,17 @@
-//! Decodes text files in the encodings that editors, Windows and spreadsheets produce. All text file input goes through
-//! this module.
+//! Turns the bytes of a file into text. All text file input goes through this module; binary files do not.
 //!
-//! [`text`] and [`Utf8`] remove a byte order mark and convert UTF-16 to UTF-8. [`Values`] splits a file into JSON values, which
-//! may follow each other or be in one array, and finds the line of each.
+//! [`Utf8`] decodes a stream, and [`text`] a whole file. [`Values`] splits a file into JSON values, which may follow each other or be
+//! in one array, and finds the line of each.
 //!
-//! The encoding is never guessed from the contents: bytes that are not valid text are refused, with their line. Binary files
-//! are not read through this module.
+//! The encoding is what a byte order mark says, or else what the user has named, or else UTF-8. It is never guessed from the
+//! contents, and nothing is replaced: bytes that are not text in that encoding are refused, with their line.
 
-use std::io::{self, BufRead, Read};
+use std::{
+    io::{self, BufRead, BufReader, Cursor, Read},
+    str::FromStr,
+};
+
+use encoding_rs::{Decoder, DecoderResult, UTF_8};
 
 /// The byte order mark. It may precede a text, but is not part of it.
 pub const MARK: char = '\u{feff}';
@@ -15,143 +19,110 @@ pub const MARK: char = '\u{feff}';
 /// Most bytes of the [`beginning`] of a file.
 pub const BEGINNING_BYTES: u64 = 16 << 10;
 
-/// Decodes the text of a file. Errors: the bytes are not valid text; for invalid UTF-8 the message names the line.
-pub fn text(bytes: Vec<u8>) -> Result<String, String> {
-    let mut utf8 = match Encoding::of(&bytes) {
-        Encoding::Utf8 { bom_bytes: 0 } => bytes,
-        _ => {
-            let mut utf8 = Vec::new();
-            Utf8::new(bytes.as_slice()).read_to_end(&mut utf8).map_err(|error| error.to_string())?;
-            utf8
-        }
-    };
-    if let Err(error) = std::str::from_utf8(&utf8) {
-        utf8.truncate(error.valid_up_to());
-        return Err(not_utf8(1 + utf8.iter().filter(|byte| **byte == b'\n').count() as u64));
+/// Most bytes of text that are decoded at a time.
+const PIECE_BYTES: usize = 8 << 10;
+
+/// An encoding of the WHATWG Encoding Standard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Encoding(&'static encoding_rs::Encoding);
+
+impl FromStr for Encoding {
+    type Err = &'static str;
+
+    fn from_str(name: &str) -> Result<Self, Self::Err> {
+        encoding_rs::Encoding::for_label_no_replacement(name.as_bytes())
+            .map(Self)
+            .ok_or("must be an encoding, such as windows-1252, windows-1250, macintosh, shift_jis, gbk or utf-16le")
     }
-    // Cannot fail, since the bytes were checked above.
-    String::from_utf8(utf8).map_err(|error| error.to_string())
+}
+
+/// Decodes a file in UTF-8, or with a byte order mark. Errors: the bytes are not text; the message names the line.
+pub fn text(bytes: Vec<u8>) -> Result<String, String> {
+    Utf8::new(bytes.as_slice()).into_text(bytes.len())
 }
 
 /// The beginning of a file as text, as far as it can be read. It is enough to [recognise](super::file_kind) the file.
 pub fn beginning(from: impl Read) -> String {
     let mut bytes = Vec::new();
     // The reader of the whole file reports any errors.
-    let _ = Utf8::new(from).take(BEGINNING_BYTES).read_to_end(&mut bytes);
-    String::from_utf8_lossy(&bytes).into_owned()
+    let _ = from.take(BEGINNING_BYTES).read_to_end(&mut bytes);
+    UTF_8.decode(&bytes).0.into_owned()
 }
 
-/// The error message for bytes that are not valid text.
-fn not_utf8(line: u64) -> String {
-    format!("line {line} is not UTF-8: save the file as UTF-8")
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Encoding {
-    /// `bom_bytes` is the length of the byte order mark; 0 if there is none.
-    Utf8 {
-        bom_bytes: usize,
-    },
-    Utf16 {
-        bom_bytes: usize,
-        big_endian: bool,
-    },
-}
-
-impl Encoding {
-    /// Detects the encoding from the first bytes. Without a byte order mark, UTF-16 is recognized by its zero bytes: in
-    /// UTF-8, no supported format has a zero as its first or second byte.
-    fn of(head: &[u8]) -> Self {
-        match head {
-            [0xef, 0xbb, 0xbf, ..] => Self::Utf8 { bom_bytes: 3 },
-            [0xff, 0xfe, ..] => Self::Utf16 { bom_bytes: 2, big_endian: false },
-            [0xfe, 0xff, ..] => Self::Utf16 { bom_bytes: 2, big_endian: true },
-            [1..=0xff, 0, 1..=0xff, 0, ..] => Self::Utf16 { bom_bytes: 0, big_endian: false },
-            [0, 1..=0xff, 0, 1..=0xff, ..] => Self::Utf16 { bom_bytes: 0, big_endian: true },
-            _ => Self::Utf8 { bom_bytes: 0 },
-        }
-    }
-}
-
-/// Converts a text to UTF-8 without a byte order mark while it is read. Text that is already in UTF-8 passes unchanged, even if
-/// it is invalid.
+/// Converts a text to UTF-8 without a byte order mark while it is read. An error for invalid bytes converts to
+/// [`Unreadable::Wrong`].
 pub struct Utf8<R> {
-    from: R,
-    encoding: Option<Encoding>,
-    /// Converted bytes. The first `consumed` of them have been returned.
-    decoded: Vec<u8>,
-    consumed: usize,
-    /// Bytes of an incomplete UTF-16 character.
-    incomplete: Vec<u8>,
+    from: BufReader<R>,
+    decoder: Decoder,
+    /// The option with which the user can name the encoding, if there is one.
+    option: Option<&'static str>,
+    decoded: Cursor<String>,
+    /// The line in which the next piece begins.
+    line: u64,
+    is_finished: bool,
 }
 
 impl<R: Read> Utf8<R> {
-    /// Converts the text from this reader.
+    /// Converts a text in UTF-8, or with a byte order mark.
     pub fn new(from: R) -> Self {
-        Self { from, encoding: None, decoded: Vec::new(), consumed: 0, incomplete: Vec::new() }
+        Self {
+            from: BufReader::new(from),
+            decoder: UTF_8.new_decoder(),
+            option: None,
+            decoded: Cursor::default(),
+            line: 1,
+            is_finished: false,
+        }
     }
 
-    fn detect_encoding(&mut self) -> io::Result<Encoding> {
-        let mut head = Vec::new();
-        self.from.by_ref().take(4).read_to_end(&mut head)?;
-        let encoding = Encoding::of(&head);
-        let (Encoding::Utf8 { bom_bytes } | Encoding::Utf16 { bom_bytes, .. }) = encoding;
-        head.drain(..bom_bytes);
-        match encoding {
-            Encoding::Utf8 { .. } => self.decoded = head,
-            Encoding::Utf16 { .. } => self.incomplete = head,
-        }
-        self.encoding = Some(encoding);
-        Ok(encoding)
+    /// Like [`new`](Self::new), for a user who can name the `encoding` with `option`. Errors then refer to that option.
+    pub fn with_option(from: R, option: &'static str, encoding: Option<Encoding>) -> Self {
+        let decoder = encoding.map_or(UTF_8, |encoding| encoding.0).new_decoder();
+        Self { decoder, option: Some(option), ..Self::new(from) }
     }
 
-    /// Reads until at least one character is complete, or the file ends.
-    fn decode(&mut self, big_endian: bool) -> io::Result<()> {
-        let malformed = |problem: &str| io::Error::new(io::ErrorKind::InvalidData, format!("its UTF-16 {problem}"));
-        self.decoded = Vec::new();
-        self.consumed = 0;
-        let mut buffer = [0; 8 << 10];
-        while self.decoded.is_empty() {
-            let read = self.from.read(&mut buffer)?;
-            self.incomplete.extend(buffer.iter().take(read));
-            let (pairs, rest) = self.incomplete.as_chunks::<2>();
-            let mut units: Vec<u16> = pairs
-                .iter()
-                .map(|pair| if big_endian { u16::from_be_bytes(*pair) } else { u16::from_le_bytes(*pair) })
-                .collect();
-            // The second half of this surrogate pair comes with the next bytes.
-            let ends_in_high_surrogate = read > 0 && units.last().is_some_and(|unit| (0xd800..0xdc00).contains(unit));
-            let mut rest = rest.to_vec();
-            if ends_in_high_surrogate && let Some(pair) = pairs.last() {
-                units.pop();
-                rest = [pair.as_slice(), &rest].concat();
-            }
-            let text: Result<String, _> = char::decode_utf16(units).collect();
-            self.decoded = text.map_err(|_| malformed("has an incomplete character"))?.into_bytes();
-            self.incomplete = rest;
-            if read == 0 {
-                return if self.incomplete.is_empty() { Ok(()) } else { Err(malformed("ends within a character")) };
-            }
+    /// Reads the whole text, of about `expected_bytes`. Errors: as for [`text`].
+    pub fn into_text(mut self, expected_bytes: usize) -> Result<String, String> {
+        let mut text = String::with_capacity(expected_bytes);
+        match self.read_to_string(&mut text).map_err(Unreadable::from) {
+            Ok(_) => Ok(text),
+            Err(Unreadable::Wrong { line, what }) => Err(format!("line {line} {what}")),
+            Err(Unreadable::File(error)) => Err(error.to_string()),
         }
+    }
+
+    fn decode_piece(&mut self) -> io::Result<()> {
+        let bytes = self.from.fill_buf()?;
+        let is_last = bytes.is_empty();
+        let mut piece = String::with_capacity(PIECE_BYTES);
+        let (result, read) = self.decoder.decode_to_string_without_replacement(bytes, &mut piece, is_last);
+        self.from.consume(read);
+        self.is_finished = is_last;
+        // UTF-16 without a byte order mark can be valid UTF-8, with a zero next to each letter.
+        if self.line == 1 && piece.lines().next().is_some_and(|line| line.contains('\0')) {
+            return Err(self.refusal());
+        }
+        self.line += piece.matches('\n').count() as u64;
+        if let DecoderResult::Malformed(..) = result {
+            return Err(self.refusal());
+        }
+        self.decoded = Cursor::new(piece);
         Ok(())
+    }
+
+    fn refusal(&self) -> io::Error {
+        let alternative = self.option.map(|option| format!(", or name its encoding with {option}")).unwrap_or_default();
+        let what = format!("is not {}: save the file as UTF-8{alternative}", self.decoder.encoding().name());
+        io::Error::new(io::ErrorKind::InvalidData, Unreadable::Wrong { line: self.line, what })
     }
 }
 
 impl<R: Read> Read for Utf8<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let encoding = match self.encoding {
-            Some(encoding) => encoding,
-            None => self.detect_encoding()?,
-        };
-        if self.consumed == self.decoded.len() {
-            match encoding {
-                Encoding::Utf8 { .. } => return self.from.read(buffer),
-                Encoding::Utf16 { big_endian, .. } => self.decode(big_endian)?,
-            }
+        while self.decoded.fill_buf()?.is_empty() && !self.is_finished {
+            self.decode_piece()?;
         }
-        let read = self.decoded.get(self.consumed..).unwrap_or_default().read(buffer)?;
-        self.consumed += read;
-        Ok(read)
+        self.decoded.read(buffer)
     }
 }
 
@@ -192,7 +163,13 @@ pub enum Unreadable {
     },
     /// The file cannot be read.
     #[error(transparent)]
-    File(#[from] io::Error),
+    File(io::Error),
+}
+
+impl From<io::Error> for Unreadable {
+    fn from(error: io::Error) -> Self {
+        error.downcast().unwrap_or_else(Self::File)
+    }
 }
 
 /// The state of the scanner within a value.
@@ -254,7 +231,7 @@ impl Scanner {
 }
 
 impl<R: BufRead> Values<R> {
-    /// Splits the text from this reader into values of at most `max_bytes` bytes.
+    /// Splits the [decoded](Utf8) text from this reader into values of at most `max_bytes` bytes.
     pub fn new(from: R, max_bytes: usize) -> Self {
         Self { from, line: 1, max_bytes, state: State::Begin, text: Vec::new() }
     }
@@ -266,11 +243,8 @@ impl<R: BufRead> Values<R> {
         }
         let line = self.line;
         self.read_value()?;
-        let text = std::str::from_utf8(&self.text).map_err(|error| {
-            let before = self.text.iter().take(error.valid_up_to()).filter(|byte| **byte == b'\n').count() as u64;
-            let problem = "is not UTF-8: save the file as UTF-8".into();
-            Unreadable::Wrong { line: line + before, what: problem }
-        })?;
+        // Cannot fail for decoded text, since values end at ASCII characters.
+        let text = std::str::from_utf8(&self.text).map_err(io::Error::other)?;
         Ok(Some((line, text.trim_end())))
     }
 
@@ -356,14 +330,7 @@ mod tests {
     fn a_text_decodes_equally_from_each_encoding() {
         let original = "{\"name\": \"Åsa 🎈\"}\r\n";
         let marked = format!("{MARK}{original}");
-        for saved in [
-            original.into(),
-            marked.clone().into_bytes(),
-            utf16(&marked, false),
-            utf16(&marked, true),
-            utf16(original, false),
-            utf16(original, true),
-        ] {
+        for saved in [original.into(), marked.clone().into_bytes(), utf16(&marked, false), utf16(&marked, true)] {
             assert_eq!(text(saved).unwrap(), original);
         }
         assert_eq!(text(vec![]).unwrap(), "");
@@ -391,8 +358,26 @@ mod tests {
     #[test]
     fn invalid_utf8_and_utf16_are_refused() {
         assert_eq!(text(b"a\nb\nM\xfcller\n".to_vec()).unwrap_err(), "line 3 is not UTF-8: save the file as UTF-8");
-        assert!(text(vec![0xff, 0xfe, b'a', 0, b'b']).unwrap_err().contains("ends within a character"));
-        assert!(text(vec![0xff, 0xfe, 0, 0xdc, b'b', 0]).unwrap_err().contains("an incomplete character"));
+        let late = [b"a\n".repeat(20_000).as_slice(), b"\xb3"].concat();
+        assert!(text(late).unwrap_err().starts_with("line 20001 is not UTF-8"));
+        for broken in [vec![0xff, 0xfe, b'a', 0, b'b'], vec![0xff, 0xfe, 0, 0xdc, b'b', 0]] {
+            assert!(text(broken).unwrap_err().starts_with("line 1 is not UTF-16LE"));
+        }
+        for big_endian in [false, true] {
+            assert!(text(utf16("name\nAda\n", big_endian)).unwrap_err().starts_with("line 1 is not UTF-8"));
+        }
+    }
+
+    #[test]
+    fn a_named_encoding_applies_unless_there_is_a_byte_order_mark() {
+        let read = |bytes: &[u8], name: Option<&str>| {
+            Utf8::with_option(bytes, "--encoding", name.map(|name| name.parse().unwrap())).into_text(0)
+        };
+        assert_eq!(read(b"Wis\xb3a", Some("windows-1250")).unwrap(), "Wisła");
+        assert_eq!(read("\u{feff}Wisła".as_bytes(), Some("windows-1250")).unwrap(), "Wisła");
+        assert_eq!(read(&utf16("Wisła", false), Some("utf-16le")).unwrap(), "Wisła");
+        assert!(read(b"Wis\xb3a", None).unwrap_err().ends_with("or name its encoding with --encoding"));
+        assert!(read(b"a\n\x81 ", Some("shift_jis")).unwrap_err().starts_with("line 2 is not Shift_JIS"));
     }
 
     fn values(text: &str) -> Result<Vec<(u64, String)>, Unreadable> {

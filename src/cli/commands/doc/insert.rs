@@ -2,7 +2,7 @@
 //!
 //! With `--lines` the input may not fit in memory, so it is streamed: each batch is read, sent, reported and dropped
 //! before the next is read. An error in the input is therefore found only after earlier batches were inserted, and the
-//! error message says how many documents that was. CSV and TSV input is sent in the same way, but all its cells are
+//! error message says where to resume. CSV and TSV input is sent in the same way, but all its cells are
 //! validated first.
 
 use std::io::{self, Write};
@@ -10,7 +10,10 @@ use std::io::{self, Write};
 use clap::Args;
 use indicatif::ProgressBar;
 use meshstore_api::{Error, limits};
-use meshstore_client::{Documents, batches::parts};
+use meshstore_client::{
+    Documents,
+    batches::{BulkInsert, Checkpoint, parts},
+};
 use meshstore_notation::{Document, csv, ids, syntax::is_json};
 
 use super::{bulk::counter, insert_report::Report};
@@ -19,6 +22,7 @@ use crate::{
     input::{
         documents::{DocumentInput, Source},
         table_options::TableOptions,
+        table_types::TableTypes,
     },
     output::{Output, progress},
     session::Session,
@@ -42,6 +46,9 @@ pub(super) struct Insert {
     /// Print the documents as they are read, one per line, and insert nothing
     #[arg(long, conflicts_with = "each")]
     dry_run: bool,
+    /// Continue an insert that has failed, at the position that its error names; the input must be the same
+    #[arg(long, value_name = "POSITION")]
+    resume: Option<Checkpoint>,
     #[command(flatten)]
     table: TableOptions,
 }
@@ -54,27 +61,36 @@ impl Insert {
         let inputs = inputs.collect::<Result<Vec<_>, _>>()?;
         let has_table = inputs.iter().any(|input| input.is_table);
         if !self.lines && !has_table {
+            if self.resume.is_some() {
+                return Err(Failure::usage(
+                    "--resume applies only to inserts in batches: tables, and JSON with --lines",
+                ));
+            }
             return self.insert_together(session, &documents, inputs).await;
         }
-        let schema = match has_table {
-            // A schema cannot be read within a transaction.
-            true => session.plain_client()?.broker(service).collection(collection).show().await?.schema,
-            false => String::new(),
-        };
-        let declared = csv::declared_types(&schema);
+        // A schema cannot be read within a transaction, and a sample of the documents should not make it conflict.
+        let stored = session.plain_client()?.broker(service).collection(collection);
+        let schema = if has_table { stored.show().await?.schema } else { String::new() };
+        let mut types = TableTypes::new(stored, &schema);
         let json_bytes = inputs.iter().map(|input| input.bytes.filter(|_| !input.is_table)).sum();
-        let sources = inputs.into_iter().map(|input| input.into_source(&declared, &options, &session.out));
-        let input = Input { arguments: &self.documents, sources: sources.collect::<Result<_, _>>()?, file: 0 };
+        let mut sources = Vec::new();
+        for input in inputs {
+            sources.push(input.into_source(&mut types, &session.out).await?);
+        }
+        let checkpoint = self.resume.unwrap_or_default();
+        let input = Input { arguments: &self.documents, sources, file: 0, to_skip: checkpoint.done };
         if self.dry_run {
             return print_all(session, input);
         }
         let bar = progress_bar(json_bytes);
         let mut report = Report::new(io::stdout(), session.out.json);
-        let inserted = insert_all(&documents, self.each, input, &mut report, &bar, IdNote::new(&session.out)).await;
+        let mut target = Target { bulk: BulkInsert::new(documents.clone(), self.each, checkpoint), documents };
+        let inserted = insert_all(&mut target, input, &mut report, &bar, IdNote::new(&session.out)).await;
         bar.finish_and_clear();
+        let reached = target.bulk.end().await;
         match inserted {
             Ok(()) => report.end(),
-            Err(failure) => Err(report.abort(failure)),
+            Err(failure) => Err(with_resume_hint(report.abort(failure, checkpoint.done), reached)),
         }
     }
 
@@ -104,6 +120,23 @@ impl Insert {
         let mut report = Report::new(io::stdout(), session.out.json);
         report.add(&documents.insert_texts(texts, self.each).await?);
         report.end()
+    }
+}
+
+/// Adds how to continue without storing a document twice, or leaving one out.
+fn with_resume_hint(failure: Failure, reached: Checkpoint) -> Failure {
+    let done = reached.done;
+    let until = done.saturating_add(reached.unconfirmed());
+    match &failure {
+        _ if until == 0 => failure,
+        Failure::Api(Error::SessionExpired { .. }) | Failure::WithMessage { error: Error::SessionExpired { .. }, .. } => {
+            failure.after(&format!(
+                "documents {} to {until} were inserted together or not at all, so look for one of them: if it is there, continue \
+                 with --resume {until}; if not, with --resume {done}",
+                done.saturating_add(1)
+            ))
+        }
+        _ => failure.after(&format!("to store each document once, repeat the command with --resume {reached}")),
     }
 }
 
@@ -183,6 +216,8 @@ struct Input<'a> {
     sources: Vec<Source>,
     /// The index in `sources` of the source being read.
     file: usize,
+    /// How many more documents an earlier command has inserted.
+    to_skip: usize,
 }
 
 /// Documents that were read together, each with its location.
@@ -194,9 +229,16 @@ struct Batch {
 }
 
 impl Input<'_> {
-    /// The first batch. Errors: also `Usage` if there is no document.
+    /// The first batch. Errors: also `Usage` if there is no document, or fewer than are to be skipped.
     fn first(&mut self) -> Result<Batch, Failure> {
-        Some(self.next()?).filter(|batch| !batch.texts.is_empty()).ok_or_else(nothing_to_insert)
+        let is_resumed = self.to_skip > 0;
+        let batch = self.next()?;
+        if self.to_skip > 0 {
+            return Err(Failure::usage(
+                "the input ends before the position of --resume: pass the same input as before",
+            ));
+        }
+        if batch.texts.is_empty() && !is_resumed { Err(nothing_to_insert()) } else { Ok(batch) }
     }
 
     /// The next batch, which is empty after the last document. Errors: `Usage`, with the line number, for malformed
@@ -210,6 +252,10 @@ impl Input<'_> {
                 None => failure,
             };
             while let Some(Document { line, json }) = source.next_document().map_err(in_file)? {
+                if self.to_skip > 0 {
+                    self.to_skip -= 1;
+                    continue;
+                }
                 batch.bytes += json.len() + 1;
                 batch.texts.push(json);
                 batch.locations.push(Location { file, line });
@@ -223,9 +269,14 @@ impl Input<'_> {
     }
 }
 
+/// The collection, and the insert into it.
+struct Target {
+    documents: Documents,
+    bulk: BulkInsert,
+}
+
 async fn insert_all<W: Write>(
-    documents: &Documents,
-    each: bool,
+    target: &mut Target,
     mut input: Input<'_>,
     report: &mut Report<W>,
     bar: &ProgressBar,
@@ -238,7 +289,7 @@ async fn insert_all<W: Write>(
         let mut locations = batch.locations.as_slice();
         for part in parts(&batch.texts) {
             let (part_locations, rest) = locations.split_at(part.len().min(locations.len()));
-            insert_part(documents, each, part, part_locations, input.arguments, report, bar).await?;
+            insert_part(target, part, part_locations, input.arguments, report, bar).await?;
             locations = rest;
         }
         bar.inc(if by_bytes { batch.bytes } else { batch.texts.len() } as u64);
@@ -250,8 +301,7 @@ async fn insert_all<W: Write>(
 /// Inserts one part of a batch, and adds the results to the report. Errors: if the insert fails; for rejected
 /// documents, the error names the location of the first one.
 async fn insert_part<W: Write>(
-    documents: &Documents,
-    each: bool,
+    target: &mut Target,
     part: &[String],
     locations: &[Location],
     arguments: &[String],
@@ -259,7 +309,7 @@ async fn insert_part<W: Write>(
     bar: &ProgressBar,
 ) -> Result<(), Failure> {
     let mut results = Vec::new();
-    let inserted = documents.insert_part(part, each, &mut results).await;
+    let inserted = target.bulk.insert_part(part, &mut results).await;
     for (result, location) in results.iter_mut().zip(locations).filter(|(result, _)| !result.error.is_empty()) {
         result.error = format!("{}: {}", location.describe(arguments), result.error);
     }
@@ -269,7 +319,7 @@ async fn insert_part<W: Write>(
     let is_refusal = matches!(error, Error::InvalidArgument { .. } | Error::AlreadyExists { .. } | Error::Refused(_));
     let rest = part.get(results.len()..).unwrap_or_default();
     if is_refusal
-        && let Some((index, reason)) = documents.first_refused(rest).await
+        && let Some((index, reason)) = target.documents.first_refused(rest).await
         && let Some(location) = locations.get(results.len() + index)
     {
         let message = format!("{}: {reason}", location.describe(arguments));
@@ -305,14 +355,14 @@ mod tests {
     }
 
     fn source(from: impl Read + 'static) -> Source {
-        Source::json(Box::new(from))
+        Source::json(Box::new(from), &csv::ReadOptions::default())
     }
 
     #[test]
     fn input_is_read_one_batch_at_a_time_and_a_bad_line_fails_when_reached() {
         let arguments = ["@first".to_owned(), "@many".to_owned()];
         let sources = vec![source(LINE.as_bytes()), source(Lines { left: 200_000, ready: Vec::new() })];
-        let mut input = Input { arguments: &arguments, sources, file: 0 };
+        let mut input = Input { arguments: &arguments, sources, file: 0, to_skip: 0 };
         let mut read = 0;
         let mut batches = 0;
         let failure = loop {
@@ -335,7 +385,7 @@ mod tests {
     fn documents_carry_their_input_locations() {
         let arguments = ["@a".to_owned(), "-".to_owned()];
         let sources = vec![source("{}\n\n{}".as_bytes()), source("[{},\n{}]".as_bytes())];
-        let mut input = Input { arguments: &arguments, sources, file: 0 };
+        let mut input = Input { arguments: &arguments, sources, file: 0, to_skip: 0 };
         let batch = input.next().unwrap();
         let locations: Vec<String> = batch.locations.iter().map(|location| location.describe(&arguments)).collect();
         assert_eq!(locations, ["a: line 1", "a: line 3", "line 1", "line 2"]);

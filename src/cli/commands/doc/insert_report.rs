@@ -129,7 +129,8 @@ impl<W: Write> Report<W> {
 
     /// Ends the report of a failed insert, and returns the failure with the number of documents inserted before it.
     /// Partial JSON output is closed, so that it can be parsed; text output is printed only for a complete insert.
-    pub(super) fn abort(mut self, failure: Failure) -> Failure {
+    /// `resumed_after` is the number of documents that an earlier command has dealt with.
+    pub(super) fn abort(mut self, failure: Failure, resumed_after: usize) -> Failure {
         let all = self.count();
         if all == 0 {
             return failure;
@@ -142,7 +143,11 @@ impl<W: Write> Report<W> {
             Failure::Api(error) if error.may_have_applied() => "some of the later ones may have been, too",
             _ => "none of the later ones was",
         };
-        failure.after(&format!("of the first {all} documents, {} were inserted, and {rest}", self.inserted))
+        let documents = match resumed_after {
+            0 => format!("the first {all} documents"),
+            _ => format!("the {all} documents after the first {resumed_after}"),
+        };
+        failure.after(&format!("of {documents}, {} were inserted, and {rest}", self.inserted))
     }
 }
 
@@ -204,14 +209,14 @@ mod tests {
             let mut out = Vec::new();
             let mut report = Report::new(&mut out, json);
             report.add(&[inserted("a")]);
-            let failure = report.abort(Failure::usage("line 2: no")).to_string();
+            let failure = report.abort(Failure::usage("line 2: no"), 0).to_string();
             assert_eq!(
                 failure,
                 "line 2: no; of the first 1 documents, 1 were inserted, and none of the later ones was"
             );
             assert_eq!(String::from_utf8(out).unwrap(), expected);
             let mut out = Vec::new();
-            let failure = Report::new(&mut out, json).abort(Error::Unknown("gone".into()).into());
+            let failure = Report::new(&mut out, json).abort(Error::Unknown("gone".into()).into(), 0);
             assert!(matches!(failure, Failure::Api(_)) && out.is_empty(), "nothing was done before");
         }
     }

@@ -22,7 +22,7 @@ use meshstore_api::{
 };
 use meshstore_notation::{
     Document,
-    csv::{self, DecimalMark, Dialect, Limits, OptionNames, ReadOptions, Sheet, Writer},
+    csv::{self, DecimalMark, Dialect, FieldPath, Limits, OptionNames, ReadOptions, Sheet, StoredTypes, Writer},
     ids, mongosh,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -58,6 +58,9 @@ const ROW_FACTOR: usize = 32;
 const OPTION_NAMES: OptionNames = OptionNames {
     encoding: "“Encoding”",
     header_line: "“Header line”",
+    skip_lines: "“Lines to skip”",
+    keep_totals: "“Totals are data”",
+    nulls: "“Cells without a value”",
     decimal: "“Decimal mark”",
     dates: "“Order of dates”",
     utc_offset: "“UTC offset”",
@@ -157,11 +160,16 @@ fn from_mongosh(mut body: Bytes) -> Result<Parts> {
 struct ImportParameters {
     file_name: String,
     schema_json: String,
+    /// The types of [`FileSummary::undeclared_fields`], which the page has looked up.
+    stored_types: StoredTypes,
     /// How many documents to return, for a preview.
     limit: Option<usize>,
     separator: Option<String>,
     encoding: Option<String>,
     header_line: Option<u64>,
+    skip_lines: Vec<u64>,
+    keep_totals: bool,
+    nulls: Vec<String>,
     decimal: Option<String>,
     dates: Option<String>,
     utc_offset: Option<String>,
@@ -178,6 +186,9 @@ impl ImportParameters {
             separator: self.separator.as_ref().map(|text| parse("“Separator”", text)).transpose()?,
             encoding: self.encoding.as_ref().map(|text| parse(names.encoding, text)).transpose()?,
             header_line: self.header_line,
+            skip_lines: self.skip_lines.clone(),
+            keep_totals: self.keep_totals,
+            nulls: self.nulls.as_slice().into(),
             decimal: self.decimal.as_ref().map(|text| parse(names.decimal, text)).transpose()?,
             dates: self.dates.as_ref().map(|text| parse(names.dates, text)).transpose()?,
             utc_offset: self.utc_offset.as_ref().map(|text| parse(names.utc_offset, text)).transpose()?,
@@ -196,8 +207,10 @@ struct FileSummary {
     is_table: bool,
     /// The names of the columns, if the header could be read.
     titles: Vec<String>,
+    /// The fields whose types depend on the stored documents.
+    undeclared_fields: Vec<FieldPath>,
     count: usize,
-    /// The assumptions made while reading the file, for the user to check.
+    /// How the file was read, where that is not obvious.
     notes: Vec<String>,
     error: Option<String>,
 }
@@ -206,8 +219,8 @@ type Documents = Box<dyn Iterator<Item = Document> + Send>;
 
 fn import(mut body: Bytes, reserve_extra: impl Fn(usize) -> Result<()>) -> Result<Parts> {
     let parameters: ImportParameters = take_parameters(&mut body)?;
-    // Decoding makes a copy, in which a byte may become three.
-    if parameters.encoding.is_some() || body.contains(&0) || std::str::from_utf8(&body).is_err() {
+    // A byte of another encoding may become three. A copy of UTF-8 fits into the memory for parsing, which begins only later.
+    if parameters.encoding.is_some() || std::str::from_utf8(&body).is_err() {
         reserve_extra(3 * body.len())?;
     }
     let mut summary = FileSummary::default();
@@ -223,16 +236,19 @@ fn read_file(content: Vec<u8>, parameters: &ImportParameters, summary: &mut File
     let name = parameters.file_name.to_lowercase();
     let is_named_json = [".json", ".jsonl", ".ndjson"].iter().any(|extension| name.ends_with(extension));
     summary.is_table = csv::is_table(&name, &content, !is_named_json)?;
+    let options = parameters.read_options()?;
     if summary.is_table {
-        let options = parameters.read_options()?;
         let sheet = Sheet::open(content, &options)?;
         summary.titles = sheet.titles().map(String::from).collect();
-        let mut reader = sheet.into_reader(&csv::declared_types(&parameters.schema_json))?;
+        let declared = csv::declared_types(&parameters.schema_json);
+        summary.undeclared_fields = sheet.undeclared_fields(&declared)?;
+        let mut reader = sheet.into_reader(&declared, &mut parameters.stored_types.clone())?;
         summary.count = reader.count;
         summary.notes = std::mem::take(&mut reader.notes);
         return Ok(Box::new(reader));
     }
-    let text = text_file::text(content)?;
+    let text = options.decode(content.as_slice()).into_text(content.len())?;
+    drop(content);
     for document in mongosh::Documents::new(&text) {
         let Document { line, json } = document?;
         if !json.starts_with('{') || json.len() > mongosh::MAX_BYTES {

@@ -1,0 +1,94 @@
+//! Finds rows of totals, which would count everything twice if they became documents.
+
+use super::{
+    display_text,
+    numbers::{self, DecimalMark},
+    options::OptionNames,
+    records::Record,
+};
+use crate::syntax::pattern;
+
+/// Most lines that an error lists.
+const LISTED_LINES: usize = 50;
+/// So many amounts rarely add up to the next by chance, as 1 and 2 do.
+const CONVINCING_ADDENDS: usize = 3;
+/// The relative error of a sum of floats.
+const TOLERANCE: f64 = 1e-9;
+
+/// Errors: the table has rows of totals. `rows` iterates over its rows; `skipped` are the lines that it already leaves out.
+pub(super) fn refuse<'t, I: Iterator<Item = Record<'t>>>(
+    rows: impl Fn() -> I,
+    skipped: &[u64],
+    names: OptionNames,
+) -> Result<(), String> {
+    let mut totals = Vec::new();
+    let mut below_first = rows().skip(1).peekable();
+    while let Some(row) = below_first.next() {
+        let is_total = match below_first.peek() {
+            Some(_) => has_label(&row) && has_only_amounts(&row),
+            None => has_label(&row) || has_only_amounts(&row) && adds_up(&row, &rows),
+        };
+        if is_total && totals.len() < LISTED_LINES {
+            totals.push(row);
+        }
+    }
+    let Some(first) = totals.first() else { return Ok(()) };
+    let lines = skipped.iter().copied().chain(totals.iter().map(|row| row.line));
+    Err(format!(
+        "line {}, which begins with {}, looks like a row of totals: set {} to {} to leave totals out, or set {} if it is data",
+        first.line,
+        display_text(first.filled().next().unwrap_or_default()),
+        names.skip_lines,
+        lines.map(|line| line.to_string()).collect::<Vec<_>>().join(","),
+        names.keep_totals,
+    ))
+}
+
+fn has_label(row: &Record) -> bool {
+    let label = pattern!(concat!(
+        r"(?i)^((grand |sub-?)?totals?|sum|(zwischen|gesamt)?summe|gesamt(ergebnis)?|insgesamt|total général|total general",
+        r"|totale|totaal|suma|summa|razem|celkem|toplam|итого|всего|合计|合計|总计|総計|합계):?$"
+    ));
+    row.filled().next().is_some_and(|first| label.is_match(first))
+}
+
+/// Whether a row has amounts, and at most a label besides them.
+fn has_only_amounts(row: &Record) -> bool {
+    let is_amount = |cell: &str| numbers::looks_numeric(cell) || numbers::looks_like_amount(cell);
+    row.filled().any(is_amount) && row.filled().skip(1).all(is_amount)
+}
+
+/// Whether each number of the `last` row is the sum of its column.
+fn adds_up<'t, I: Iterator<Item = Record<'t>>>(last: &Record, rows: &impl Fn() -> I) -> bool {
+    // Data rarely leaves the first column empty.
+    let min_addends = if last.cells.first().is_some_and(|first| first.is_empty()) { 2 } else { CONVINCING_ADDENDS };
+    [DecimalMark::Point, DecimalMark::Comma].into_iter().any(|mark| {
+        let amount = |row: &Record, index: usize| numbers::parse(row.cells.get(index)?, mark)?.parse::<f64>().ok();
+        let mut sums: Vec<Sum> = (0..last.cells.len())
+            .filter_map(|index| Some(Sum { index, stated: amount(last, index)?, actual: 0.0, addends: 0 }))
+            .collect();
+        for row in rows().take_while(|row| row.line < last.line) {
+            for sum in &mut sums {
+                if let Some(addend) = amount(&row, sum.index).filter(|addend| *addend != 0.0) {
+                    sum.actual += addend;
+                    sum.addends += 1;
+                }
+            }
+        }
+        sums.iter().any(|sum| sum.addends >= min_addends) && sums.iter().all(Sum::is_as_stated)
+    })
+}
+
+/// The sum of the column at `index`.
+struct Sum {
+    index: usize,
+    stated: f64,
+    actual: f64,
+    addends: usize,
+}
+
+impl Sum {
+    fn is_as_stated(&self) -> bool {
+        (self.actual - self.stated).abs() <= self.stated.abs() * TOLERANCE
+    }
+}

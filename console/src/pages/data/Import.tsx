@@ -1,5 +1,5 @@
-// The dialog that imports a file into a collection. Before importing, it previews the first documents and any
-// assumptions made while parsing.
+// The dialog that imports a file into a collection. Before importing, it previews the first documents and the
+// notes on how the file was read.
 
 import type { JSX } from 'preact';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
@@ -8,12 +8,11 @@ import { ChangeButton } from '../../components/ChangeButton';
 import { Loaded } from '../../components/Loaded';
 import { Notice } from '../../components/Notice';
 import { bytes, pluralize } from '../../format';
-import { Broker, type Collection } from '../../generated/meshstore/v1/broker_pb';
-import { client } from '../../shell/api';
+import type { Collection } from '../../generated/meshstore/v1/broker_pb';
 import { useRead } from '../../shell/read';
 import { ImportOptions } from './ImportOptions';
 import { Insertion } from './insertion';
-import { parseFile, type FileDocument, type ImportSource, type ParsedFile, type ReadOptions } from './notation';
+import { parseFile, type ImportSource, type ParsedFile, type ReadOptions } from './notation';
 import { ObjectTable } from './ObjectTable';
 import { refuse } from './refuse';
 
@@ -29,49 +28,60 @@ interface ImportProps {
 
 export function Import({ collection, onDone }: ImportProps): JSX.Element {
   const source = useRef<ImportSource>(undefined);
-  const insertion = useRef<Insertion>(undefined);
-  const choose = (chosen?: ImportSource): void => {
-    source.current = chosen;
-    insertion.current = undefined;
-  };
-  const [done, setDone] = useState<number>();
+  // It outlives the dialog, so that an import that has stopped is not begun again by accident.
+  const [insertion, setInsertion] = useState<Insertion>();
+  const [done, setDone] = useState(0);
+  const [isSending, setSending] = useState(false);
   const send = async (fields: FormData, closed: AbortSignal): Promise<void> => {
-    const current = insertion.current ?? new Insertion(await allDocuments(source.current, closed));
-    insertion.current = current;
-    const request = { collection: collection.name, each: fields.has('each') };
+    const current = insertion ?? (await beginInsertion(source.current, closed));
+    setInsertion(current);
+    setSending(true);
     try {
-      while (current.done < current.documents.length && !closed.aborted) {
+      while (!current.isFinished && !closed.aborted) {
         setDone(current.done);
-        await current.sendNextPart((documentsJson) => client(Broker).insert({ ...request, documentsJson }));
+        await current.sendNextBatch(fields.has('each'));
       }
     } finally {
-      setDone(current.done || undefined);
+      setSending(false);
+      setDone(current.done);
+      if (!current.isPartial) forget(current);
       if (current.done > 0) onDone(`${current.summary}.`, current.refusals);
     }
   };
+  const forget = (current: Insertion): void => {
+    current.close();
+    setInsertion((last) => (last === current ? undefined : last));
+  };
   return (
-    <ChangeButton
-      label="Import"
-      title={`Import a file into ${collection.name}`}
-      onOpen={() => setDone(undefined)}
-      send={send}
-    >
-      <fieldset class="stack data-import" disabled={done !== undefined}>
-        <FileChoice schemaJson={collection.schemaJson} onChange={choose} />
+    <ChangeButton label="Import" title={`Import a file into ${collection.name}`} send={send}>
+      <fieldset class="stack data-import" hidden={!!insertion} disabled={!!insertion}>
+        <FileChoice collection={collection} onChange={(chosen) => (source.current = chosen)} />
       </fieldset>
+      {insertion && (
+        <>
+          <div class="row apart">
+            <p role="status">
+              {insertion.fileName}: {insertion.summary} so far.
+            </p>
+            <button type="button" disabled={isSending} onClick={() => forget(insertion)}>
+              Give up the rest
+            </button>
+          </div>
+          <progress aria-label="Imported" value={done} max={insertion.documents.length} />
+        </>
+      )}
       <label class="data-check">
         <input type="checkbox" name="each" />
         Skip documents that are refused, such as duplicates
       </label>
-      {done !== undefined && <progress aria-label="Imported" value={done} max={insertion.current?.documents.length} />}
     </ChangeButton>
   );
 }
 
-async function allDocuments(source: ImportSource | undefined, signal: AbortSignal): Promise<FileDocument[]> {
+async function beginInsertion(source: ImportSource | undefined, signal: AbortSignal): Promise<Insertion> {
   const parsed = source && (await parseFile(checked(source), { signal }));
   if (!parsed || parsed.error) refuse('Nothing was imported: choose a file that can be read.');
-  return parsed.documents;
+  return new Insertion(source.collection.name, source.file.name, parsed.documents);
 }
 
 /** Rejects oversized and unsupported files without uploading them. */
@@ -83,11 +93,11 @@ function checked(source: ImportSource): ImportSource {
 }
 
 interface FileChoiceProps {
-  schemaJson: string;
+  collection: Collection;
   onChange: (source?: ImportSource) => void;
 }
 
-function FileChoice({ schemaJson, onChange }: FileChoiceProps): JSX.Element {
+function FileChoice({ collection, onChange }: FileChoiceProps): JSX.Element {
   const [choices, setChoices] = useState(0);
   const [file, setFile] = useState<File>();
   const [options, setOptions] = useState<ReadOptions>({});
@@ -96,7 +106,7 @@ function FileChoice({ schemaJson, onChange }: FileChoiceProps): JSX.Element {
     setFile(chosen);
     setOptions({});
   };
-  const source = file && { file, schemaJson, options };
+  const source = file && { file, collection, options };
   useLayoutEffect(() => onChange(source), [file, options]);
   const preview = useRead(async (call) => source && parseFile(checked(source), call, PREVIEW_ROWS), [choices], {
     reloadOn: options,
@@ -108,9 +118,7 @@ function FileChoice({ schemaJson, onChange }: FileChoiceProps): JSX.Element {
         <input type="file" required onChange={(event) => choose(event.currentTarget.files?.[0])} />
       </label>
       {file && <Loaded read={preview}>{(parsed) => parsed && <Preview name={file.name} file={parsed} />}</Loaded>}
-      {preview.value?.isTable && (
-        <ImportOptions titles={preview.value.titles} options={options} onChange={setOptions} />
-      )}
+      {preview.value && <ImportOptions key={choices} file={preview.value} options={options} onChange={setOptions} />}
     </>
   );
 }
@@ -130,7 +138,7 @@ function Preview({ name, file: { count, documents, notes, error } }: { name: str
       </p>
       <ObjectTable label="Preview" objects={documents.map(({ json }) => json)} />
       {notes.length > 0 && (
-        <Notice tone="warning" title="Check what was assumed">
+        <Notice tone="warning" title="Check how the file was read">
           <ul>
             {notes.map((note) => (
               <li key={note}>

@@ -3,13 +3,12 @@
 import type { JSX } from 'preact';
 
 import { truncate } from './Content';
-import type { ReadOptions } from './notation';
+import type { ParsedFile, ReadOptions } from './notation';
 
 const SEPARATORS = { ',': 'comma', ';': 'semicolon', '\t': 'tab', '|': 'vertical bar' };
 const DECIMAL_MARKS = { point: 'point: 1,234.5', comma: 'comma: 1.234,5' };
 const DATE_ORDERS = { 'day-first': 'day first: 31/01', 'month-first': 'month first: 01/31' };
 const ENCODINGS = {
-  'utf-8': 'UTF-8',
   'windows-1252': 'Western',
   macintosh: 'Western (Mac)',
   'windows-1250': 'Central European',
@@ -24,19 +23,31 @@ const ENCODINGS = {
   'euc-kr': 'Korean',
   gbk: 'Chinese (GBK)',
   big5: 'Chinese (Big5)',
+  'utf-16le': 'UTF-16 LE',
+  'utf-16be': 'UTF-16 BE',
 };
 const TYPES = ['string', 'integer', 'number', 'boolean', 'date', 'datetime', 'object', 'array'];
 const TYPE_NAMES = Object.fromEntries(TYPES.map((type) => [type, type]));
 
 interface ImportOptionsProps {
-  titles: string[];
+  file: ParsedFile;
   options: ReadOptions;
   onChange: (options: ReadOptions) => void;
 }
 
-export function ImportOptions({ titles, options, onChange }: ImportOptionsProps): JSX.Element {
+export function ImportOptions({ file: { isTable, titles }, options, onChange }: ImportOptionsProps): JSX.Element {
   const set = (change: ReadOptions): void => onChange({ ...options, ...change });
   const setType = (title: string, type?: string): void => set({ types: new Map(options.types).set(title, type) });
+  const encodingChoice = (
+    <Choice
+      label="Encoding"
+      choices={ENCODINGS}
+      unset="UTF-8, or as marked"
+      value={options.encoding}
+      onChange={(encoding) => set({ encoding })}
+    />
+  );
+  if (!isTable) return <div class="data-options">{encodingChoice}</div>;
   return (
     <>
       <div class="data-options">
@@ -46,12 +57,7 @@ export function ImportOptions({ titles, options, onChange }: ImportOptionsProps)
           value={options.separator}
           onChange={(separator) => set({ separator })}
         />
-        <Choice
-          label="Encoding"
-          choices={ENCODINGS}
-          value={options.encoding}
-          onChange={(encoding) => set({ encoding })}
-        />
+        {encodingChoice}
         <label>
           Header line
           <input
@@ -82,6 +88,18 @@ export function ImportOptions({ titles, options, onChange }: ImportOptionsProps)
             onInput={(event) => set({ utcOffset: event.currentTarget.value || undefined })}
           />
         </label>
+        <label>
+          Lines to skip
+          <input placeholder="2, 100" onInput={(event) => set({ skipLines: event.currentTarget.value })} />
+        </label>
+        <label>
+          Cells without a value
+          <input placeholder="n/a, -" onInput={(event) => set({ nulls: event.currentTarget.value })} />
+        </label>
+        <label class="data-check">
+          <input type="checkbox" onChange={(event) => set({ keepTotals: event.currentTarget.checked })} />
+          Totals are data
+        </label>
       </div>
       <details hidden={titles.length === 0}>
         <summary>Types of the columns</summary>
@@ -109,16 +127,18 @@ interface ChoiceProps {
   label: string;
   /** The label of each value. */
   choices: Record<string, string>;
+  /** The label of choosing nothing. */
+  unset?: string;
   value: string | undefined;
   onChange: (value: string | undefined) => void;
 }
 
-function Choice({ label, choices, value, onChange }: ChoiceProps): JSX.Element {
+function Choice({ label, choices, unset = 'automatic', value, onChange }: ChoiceProps): JSX.Element {
   return (
     <label>
       {label}
       <select value={value ?? ''} onChange={(event) => onChange(event.currentTarget.value || undefined)}>
-        <option value="">automatic</option>
+        <option value="">{unset}</option>
         {Object.entries(choices).map(([choice, text]) => (
           <option key={choice} value={choice}>
             {text}

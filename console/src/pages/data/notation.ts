@@ -3,8 +3,10 @@
 import { Code, ConnectError } from '@connectrpc/connect';
 import { errorFromJson } from '@connectrpc/connect/protocol-connect';
 
+import type { Collection } from '../../generated/meshstore/v1/broker_pb';
 import { postToNode } from '../../shell/api';
 import { jsonError } from './json';
+import { storedTypes, type FieldPath, type StoredTypes } from './storedTypes';
 
 type Call = { signal?: AbortSignal };
 
@@ -13,6 +15,11 @@ export interface ReadOptions {
   separator?: string;
   encoding?: string;
   headerLine?: number;
+  /** Line numbers, with commas between them. */
+  skipLines?: string;
+  keepTotals?: boolean;
+  /** The cells that mean null, with commas between them. */
+  nulls?: string;
   decimal?: string;
   dates?: string;
   utcOffset?: string;
@@ -22,7 +29,7 @@ export interface ReadOptions {
 
 export interface ImportSource {
   file: File;
-  schemaJson: string;
+  collection: Collection;
   options: ReadOptions;
 }
 
@@ -35,11 +42,13 @@ export interface ParsedFile {
   isTable: boolean;
   /** The names of the columns, if the header could be read. */
   titles: string[];
+  /** The fields whose types depend on the stored documents. */
+  undeclaredFields: FieldPath[];
   /** The total number of documents in the file. */
   count: number;
   /** Empty if there is an error. */
   documents: FileDocument[];
-  /** Assumptions made while parsing, for the user to check. */
+  /** How the file was read, where that is not obvious. */
   notes: string[];
   error: string | null;
 }
@@ -63,9 +72,28 @@ export async function toJson(field: string, text: string, call: Call = {}): Prom
 
 /** Validates a whole file, and returns its documents, or only the first `limit` of them. */
 export async function parseFile(source: ImportSource, call: Call, limit?: number): Promise<ParsedFile> {
-  const { file, schemaJson, options } = source;
-  const types = [...(options.types ?? [])].flatMap(([title, type]) => (type ? `${title}=${type}` : []));
-  const response = await convert('import', { ...options, types, fileName: file.name, schemaJson, limit }, [file], call);
+  const parsed = await parseWith({}, source, call, limit);
+  const stored = await storedTypes(source.collection.name, parsed.undeclaredFields, call);
+  return Object.keys(stored).length > 0 ? parseWith(stored, source, call, limit) : parsed;
+}
+
+function listOf(typed = ''): string[] {
+  return typed.split(',').flatMap((item) => item.trim() || []);
+}
+
+async function parseWith(stored: StoredTypes, source: ImportSource, call: Call, limit?: number): Promise<ParsedFile> {
+  const { file, collection, options } = source;
+  const parameters = {
+    ...options,
+    skipLines: listOf(options.skipLines),
+    nulls: listOf(options.nulls),
+    types: [...(options.types ?? [])].flatMap(([title, type]) => (type ? `${title}=${type}` : [])),
+    fileName: file.name,
+    schemaJson: collection.schemaJson,
+    storedTypes: stored,
+    limit,
+  };
+  const response = await convert('import', parameters, [file], call);
   const [summary = '', ...documents] = (await response.text()).trimEnd().split('\n');
   return { ...(JSON.parse(summary) as ParsedFile), documents: documents.map((line) => JSON.parse(line)) };
 }

@@ -167,7 +167,7 @@ struct ImportParameters {
     separator: Option<String>,
     encoding: Option<String>,
     header_line: Option<u64>,
-    skip_lines: Vec<u64>,
+    skip_lines: Vec<String>,
     keep_totals: bool,
     nulls: Vec<String>,
     decimal: Option<String>,
@@ -182,11 +182,14 @@ impl ImportParameters {
             text.parse().map_err(|rule| format!("{name} {rule}"))
         }
         let names = OPTION_NAMES;
+        let line_number = |text: &String| {
+            text.parse::<u64>().map_err(|_| format!("{} must be numbers with commas between them", names.skip_lines))
+        };
         Ok(ReadOptions {
             separator: self.separator.as_ref().map(|text| parse("“Separator”", text)).transpose()?,
             encoding: self.encoding.as_ref().map(|text| parse(names.encoding, text)).transpose()?,
             header_line: self.header_line,
-            skip_lines: self.skip_lines.clone(),
+            skip_lines: self.skip_lines.iter().map(line_number).collect::<Result<_, _>>()?,
             keep_totals: self.keep_totals,
             nulls: self.nulls.as_slice().into(),
             decimal: self.decimal.as_ref().map(|text| parse(names.decimal, text)).transpose()?,

@@ -283,11 +283,13 @@ test('a table is previewed with the types of the schema, and imported once nothi
   await see('is a workbook', dialog);
   const table = 'Prices;;;;\r\n_id;item;price;since;shelf\r\n007;Café;1.234,50;01/02/2026;12\r\n';
   await chooseFile('prices.csv', Buffer.from(table, 'latin1'));
+  await see('line 3 is not UTF-8: save the file as UTF-8, or name its encoding with “Encoding”', dialog);
+  await dialog.getByLabel('Encoding').selectOption('windows-1252');
   await see('"01/02/2026" may have the day or the month first: set “Order of dates”', dialog);
   await dialog.getByLabel('Order of dates').selectOption('day-first');
   await dialog.getByText('Types of the columns').click();
   await dialog.getByLabel('shelf').selectOption('string');
-  await Promise.all([see('"12"', dialog), see('read as windows-1252', dialog)]);
+  await Promise.all([see('"12"', dialog), see('line 2 is taken as the header', dialog)]);
   await expectSound(page);
   await picture(page, 'data-import');
   await confirm('Import');
@@ -311,6 +313,101 @@ test('an import stops at a refused document, and goes on from there', async () =
   await Promise.all([see('1,199 of 1,200 documents imported.'), see(/^line 1100: .*exists already/)]);
   await expectSound(page, { failedCalls: true });
   expect(await meshstore('doc', 'count', 'shop.tickets')).toBe('1200');
+});
+
+/** Lets the node execute the `number`th call of a method from now on, and loses its response. */
+async function loseResponse(method, number) {
+  let calls = 0;
+  const url = `**/meshstore.v1.${method}`;
+  await page.route(url, async (route) => {
+    calls += 1;
+    if (calls !== number) return route.fallback();
+    await route.fetch();
+    return route.abort();
+  });
+  onTestFinished(() => page.unroute(url));
+}
+
+test.each([1, 2])('an import stores each row once, although the response to batch %i was lost', async (batch) => {
+  const collection = `shop.lost${batch}`;
+  await fill(collection, []);
+  await visit(`collections/${collection}`);
+  await loseResponse('Broker/Insert', batch);
+  await click('Import');
+  await chooseFile('rows.csv', `n,item\n${Array.from({ length: 2_500 }, (_, n) => `${n},tea\n`).join('')}`);
+  await see('2,500 documents; the first 5', dialog);
+  await click('Import', dialog);
+  await see('Stopped at lines', dialog);
+  if (batch === 1) {
+    await confirm('Cancel');
+    await click('Import');
+    await see('rows.csv: 0 of 2,500 documents imported so far.', dialog);
+    await expectSound(page, { failedCalls: true });
+    await picture(page, 'data-import-stopped');
+    await dialog.getByLabel('Skip documents').check();
+  }
+  await confirm('Import');
+  await see('2,500 of 2,500 documents imported.');
+  expect(await meshstore('doc', 'count', collection)).toBe('2500');
+  expect((await meshstore('doc', 'distinct', collection, 'n')).split('\n')).toHaveLength(2_500);
+});
+
+test('totals, units and odd cells wait for a decision, and a later file keeps the stored types', async () => {
+  await fill('shop.parcels', [...Array.from({ length: 30 }, () => ({ kg: 1 })), { zip: '01067' }]);
+  await visit('collections/shop.parcels');
+  await click('Import');
+  await chooseFile('parcels.csv', 'city,zip,kg\n,,kg\nBerlin,10115,2\nBonn,53111,n/a\nTotal,,2\n');
+  await see('looks like a row of totals: set “Lines to skip” to 5', dialog);
+  await dialog.getByLabel('Lines to skip').fill('five');
+  await see('“Lines to skip” must be numbers', dialog);
+  await dialog.getByLabel('Lines to skip').fill('5');
+  await see('line 2, column "kg": "kg" would change the type of the field', dialog);
+  await dialog.getByLabel('Lines to skip').fill('2, 5');
+  await see('line 4, column "kg": "n/a"', dialog);
+  await dialog.getByLabel('Cells without a value').fill('n/a');
+  await see('2 documents:', dialog);
+  await confirm('Import');
+  expect(await meshstore('doc', 'find', 'shop.parcels', '{city: /^B/}', '{_id: 0}', '--raw')).toBe(
+    '{"city":"Berlin","zip":"10115","kg":2}\n{"city":"Bonn","zip":"53111","kg":null}',
+  );
+});
+
+test('a name with a dot, and a sum of text, are refused with the way forward', async () => {
+  await fill('shop.gross', []);
+  await visit('collections/shop.gross');
+  await click('Import');
+  await chooseFile('gross.csv', 'item,Price (incl. VAT)\ntea,4.5\npot,20\n');
+  await see('2 documents:', dialog);
+  await confirm('Import');
+  await see('2 of 2 documents imported.');
+  await find('{"Price (incl. VAT)": 20}');
+  await see(String.raw`"Price (incl\\. VAT)" in JSON`, page.getByRole('alert'));
+  expect(await page.getByText('documents imported').count()).toBe(0);
+  await find(String.raw`{"Price (incl\\. VAT)": 20}`);
+  await eventually(() => column(2)).toEqual(['pot']);
+  await visit('collections/shop.gross/aggregate');
+  const sum = async (field) => {
+    await page.getByLabel('Pipeline').fill(JSON.stringify([{ $group: { _id: null, sum: { $sum: `$${field}` } } }]));
+    await click('Run');
+  };
+  await sum('Price (incl. VAT)');
+  await see('for a dot in a name', page.getByRole('alert'));
+  await sum('item');
+  await see('has no number to add', page.getByRole('alert'));
+  await sum(String.raw`Price (incl\. VAT)`);
+  await eventually(() => column(2)).toEqual(['24.5']);
+});
+
+test('a download has the columns of the imported table, and explains its apostrophes', async () => {
+  await fill('shop.deliveries', []);
+  await visit('collections/shop.deliveries');
+  await click('Import');
+  await chooseFile('deliveries.csv', '_id,note,spare,day,shelf\na,,,31.01.2026,007\nb,late,,01.02.2026,120\n');
+  await see('the column "spare" is empty, so no document gets its field', dialog);
+  await confirm('Import');
+  expect(await downloaded('CSV')).toBe("\uFEFF_id,note,day,shelf\r\na,,31.01.2026,'007\r\nb,late,01.02.2026,'120\r\n");
+  await see("begins with ', which Import removes again");
+  await expectSound(page);
 });
 
 test('a file of 32 MiB is imported and downloaded, and a larger one is refused', async () => {
@@ -356,6 +453,63 @@ test('an edit changes only what was touched', async () => {
   expect(await meshstore('doc', 'get', 'shop.odd', 'odd', '--raw')).toBe(wanted);
   await see('[]', row('odd'));
   expect(await downloaded('JSON')).toBe(`[\n${wanted}\n]\n`);
+});
+
+test('an edit in the notation of mongosh keeps the escapes of other fields, and its row follows Fields', async () => {
+  await fill('shop.spelled', [ODD]);
+  await visit('collections/shop.spelled');
+  await edit('odd', '"n": 1', "n: 'two'");
+  await confirm('Save');
+  expect(await meshstore('doc', 'get', 'shop.spelled', 'odd', '--raw')).toBe(ODD.replace('"n":1', '"n":"two"'));
+  await see('two', row('odd'));
+  await page.getByRole('combobox', { name: 'Fields' }).fill('price');
+  await find('');
+  await eventually(() => page.locator('thead th').allTextContents()).toEqual(['_id', 'price', 'Changed', 'Actions']);
+});
+
+test('Escape asks before it discards an edit', async () => {
+  await fill('shop.drafts', [{ _id: 'd1', item: 'tea' }]);
+  await visit('collections/shop.drafts');
+  await edit('d1', 'tea', 'coffee');
+  await editor.press('Escape');
+  await editor.press('Escape');
+  await see('Discard what you have typed?', dialog);
+  expect(await editor.inputValue()).toContain('coffee');
+  await expectSound(page);
+  await picture(page, 'data-discard');
+  await click('Discard', dialog);
+  await dialog.waitFor({ state: 'detached' });
+  await click('Edit', row('d1'));
+  await editor.press('Escape');
+  await dialog.waitFor({ state: 'detached' });
+});
+
+test('a change whose response was lost is not blamed on somebody else', async () => {
+  await fill(
+    'shop.unsure',
+    ['u1', 'u2'].map((_id) => ({ _id, item: 'tea' })),
+  );
+  await visit('collections/shop.unsure');
+  const attempt = async (method, verb) => {
+    await loseResponse(method, 1);
+    await click(verb, dialog);
+    await see('may or may not have been applied', dialog);
+  };
+  await edit('u1', 'tea', 'coffee');
+  await attempt('Broker/Replace', 'Save');
+  await confirm('Save');
+  await see('coffee', row('u1'));
+  await edit('u2', 'tea', 'coffee');
+  await attempt('Broker/Replace', 'Save');
+  await editor.fill((await editor.inputValue()).replace('coffee', 'tea'));
+  await click('Save', dialog);
+  await see('perhaps by your earlier attempt', dialog);
+  await confirm('Cancel');
+  await click('Delete', row('u1'));
+  await attempt('Broker/DeleteDocuments', 'Delete');
+  await confirm('Delete');
+  await see('Deleted', row('u1'));
+  expect(await meshstore('doc', 'find', 'shop.unsure', '--raw')).toBe('{"_id":"u2","item":"coffee"}');
 });
 
 test('an edit and a deletion are refused if somebody else was faster', async () => {

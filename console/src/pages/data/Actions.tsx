@@ -8,11 +8,12 @@ import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { ChangeButton } from '../../components/ChangeButton';
 import { Badge } from '../../components/Notice';
 import { time } from '../../format';
+import { isTransient } from '../../shell/api';
 import { WholeContent, truncate } from './Content';
 import { Editor } from './Editor';
 import { HistoryButton } from './History';
 import type { Item, Source } from './items';
-import { checkedJson, inLayoutOf, prettyPrint } from './json';
+import { checkedJson, inLayoutOf, isSameJson, prettyPrint } from './json';
 import { toJson } from './notation';
 
 export interface ActionProps {
@@ -49,30 +50,53 @@ interface ConditionalWrite {
   /** The concurrently written version, set after a write was rejected because of it. */
   theirs: Item | undefined;
   setBase: (item: Item) => void;
-  send: (change: () => Promise<unknown> | undefined) => Promise<void>;
+  /** Whether the response to an earlier attempt was lost, so that it may have been applied. */
+  isUnconfirmed: () => boolean;
+  /** `isResult` recognises what the change leads to: an item, or `undefined` if it is gone. */
+  send: (change: () => Promise<unknown> | undefined, isResult: (now?: Item) => boolean) => Promise<void>;
 }
 
 function useConditionalWrite({ source, item, onNewer }: ActionProps): ConditionalWrite {
   const [{ base, theirs }, setVersions] = useState<{ base: Item; theirs?: Item }>({ base: item });
-  const explain = async (refusal: ConnectError): Promise<ConnectError> => {
-    if (![Code.Aborted, Code.NotFound].includes(refusal.code)) return refusal;
-    const now = await source.read(base.key).catch((thrown: unknown) => ConnectError.from(thrown));
-    const conflict = (verb: string): ConnectError =>
-      new ConnectError(`Somebody else ${verb} this ${source.noun} first, so your change was not made.`, Code.Aborted);
-    if (now instanceof ConnectError) return now.code === Code.NotFound ? conflict('deleted') : refusal;
-    if (now.revision === base.revision) return refusal;
-    setVersions({ base, theirs: now });
-    onNewer(now);
-    return conflict('changed');
+  /** The revision on which an attempt was based whose response was lost. */
+  const unconfirmed = useRef<bigint>(undefined);
+  const isUnconfirmed = (): boolean => unconfirmed.current === base.revision;
+  const conflict = (verb: string): ConnectError => {
+    const message = isUnconfirmed()
+      ? `This ${source.noun} was ${verb} meanwhile, perhaps by your earlier attempt, whose response was lost. This attempt changed nothing.`
+      : `Somebody else ${verb} this ${source.noun} first, so your change was not made.`;
+    return new ConnectError(message, Code.Aborted);
   };
-  const send: ConditionalWrite['send'] = async (change) => {
+  const readAfter = async (refusal: ConnectError): Promise<Item | undefined> => {
+    try {
+      return await source.read(base.key);
+    } catch (thrown) {
+      if (ConnectError.from(thrown).code === Code.NotFound) return undefined;
+      throw refusal;
+    }
+  };
+  const send: ConditionalWrite['send'] = async (change, isResult) => {
     try {
       await change();
     } catch (thrown) {
-      throw await explain(ConnectError.from(thrown));
+      const refusal = ConnectError.from(thrown);
+      if (isTransient(refusal)) unconfirmed.current = base.revision;
+      if (![Code.Aborted, Code.NotFound].includes(refusal.code)) throw refusal;
+      const now = await readAfter(refusal);
+      if (now?.revision === base.revision) throw refusal;
+      if (isUnconfirmed() && isResult(now)) return;
+      if (!now) throw conflict('deleted');
+      setVersions({ base, theirs: now });
+      onNewer(now);
+      throw conflict('changed');
     }
   };
-  return { base, theirs, send, setBase: (seen) => setVersions({ base: seen }) };
+  return { base, theirs, isUnconfirmed, send, setBase: (seen) => setVersions({ base: seen }) };
+}
+
+function hasText(item: Item | undefined, text: string): boolean {
+  if (item?.content.kind === 'json') return isSameJson(item.content.text, text);
+  return item?.content.kind === 'text' && item.content.text === text;
 }
 
 /** Shows the conflicting version. `acceptLabel` labels the button that makes it the new base version. */
@@ -107,11 +131,16 @@ function Edit(props: ActionProps): JSX.Element {
   const isReindented = isJson && (!stored.trim().includes('\n') || stored.includes('\r'));
   const save = async (): Promise<void> => {
     if (draft.current?.revision !== base.revision) return;
-    let { text } = draft.current;
+    const typed = draft.current.text;
+    let text = typed;
     if (isJson) text = source.noun === 'document' && text.trim() ? await toJson('document', text) : checkedJson(text);
-    if (isReindented) text = inLayoutOf(stored, text);
-    if (text === stored) return;
-    await write.send(() => source.replace?.(base, text));
+    const isConverted = text !== typed;
+    if (isReindented || isConverted) text = inLayoutOf(stored, text, isConverted);
+    if (text === stored && !write.isUnconfirmed()) return;
+    await write.send(
+      () => source.replace?.(base, text),
+      (now) => hasText(now, text),
+    );
     // The write succeeded. If it cannot be read back, the row stays stale until the next refresh.
     await source.read(base.key).then(onNewer, () => undefined);
   };
@@ -148,7 +177,12 @@ function Delete(props: ActionProps): JSX.Element {
       title={`Delete the ${source.noun} ${truncate(item.key)}?`}
       isDangerous
       onOpen={() => write.setBase(item)}
-      send={() => write.send(() => source.remove(write.base))}
+      send={() =>
+        write.send(
+          () => source.remove(write.base),
+          (now) => !now,
+        )
+      }
       onDone={() => onDeleted(write.base)}
     >
       <div class="data-version">

@@ -16,6 +16,8 @@ const MAX_CHARACTERS = 128 << 20;
 /** The CSV separator that spreadsheets expect in the user's locale. */
 const LOCAL_SEPARATOR = (1.5).toLocaleString().includes(',') ? ';' : ',';
 
+const APOSTROPHE_NOTE = "Text that looks like a number or a formula begins with ', which Import removes again.";
+
 interface DownloadsProps {
   name: string;
   noun: string;
@@ -37,7 +39,7 @@ export function Downloads({ name, noun, fetcher }: DownloadsProps): JSX.Element 
       const content =
         format === 'JSON' ? `[\n${objects.join(',\n')}\n]\n` : await toTable(objects, separator, { signal });
       save(`${name.replace(/[^\w.-]+/g, '_')}.${format.toLowerCase()}`, content);
-      setStatus(`${pluralize(objects.length, noun)} downloaded`);
+      setStatus(`${pluralize(objects.length, noun)} downloaded${format === 'JSON' ? '' : `. ${APOSTROPHE_NOTE}`}`);
     } catch (thrown) {
       if (!signal.aborted) setStatus(ConnectError.from(thrown));
     }

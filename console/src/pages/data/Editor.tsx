@@ -18,16 +18,48 @@ interface EditorProps {
 
 export function Editor({ initialText, isJson, onInput }: EditorProps): JSX.Element {
   const [text] = useState(initialText);
-  if (isJson && text.length <= MAX_HIGHLIGHTED_LENGTH) return <JsonEditor text={text} onInput={onInput} />;
+  const container = useRef<HTMLDivElement>(null);
+  const isEdited = useRef(false);
+  const [isAsking, setAsking] = useState(false);
+  const update = (edited: string): void => {
+    isEdited.current = edited !== text;
+    setAsking(false);
+    onInput(edited);
+  };
+  useLayoutEffect(() => {
+    const dialog = container.current?.closest('dialog');
+    // Browsers do not always let a page refuse the dialog's `cancel` event, so the key is intercepted instead.
+    const guard = (event: KeyboardEvent): void => {
+      if (event.key !== 'Escape' || event.isComposing || !isEdited.current) return;
+      event.preventDefault();
+      setAsking(true);
+    };
+    dialog?.addEventListener('keydown', guard);
+    return () => dialog?.removeEventListener('keydown', guard);
+  }, []);
   return (
-    <textarea
-      class="data-editor"
-      aria-label="Content"
-      rows={12}
-      spellcheck={false}
-      defaultValue={text}
-      onInput={(event) => onInput(event.currentTarget.value)}
-    />
+    <div class="stack" ref={container}>
+      {isJson && text.length <= MAX_HIGHLIGHTED_LENGTH ? (
+        <JsonEditor text={text} onInput={update} />
+      ) : (
+        <textarea
+          class="data-editor"
+          aria-label="Content"
+          rows={12}
+          spellcheck={false}
+          defaultValue={text}
+          onInput={(event) => update(event.currentTarget.value)}
+        />
+      )}
+      {isAsking && (
+        <div class="row" role="alert">
+          Discard what you have typed?
+          <button type="button" class="dangerous" onClick={() => container.current?.closest('dialog')?.close()}>
+            Discard
+          </button>
+        </div>
+      )}
+    </div>
   );
 }
 

@@ -2,7 +2,7 @@
 // reloaded only on request. The user's edits are applied to the displayed page in place.
 
 import type { ComponentChildren, JSX } from 'preact';
-import { useMemo, useState } from 'preact/hooks';
+import { useLayoutEffect, useMemo, useState } from 'preact/hooks';
 
 import { Notice } from '../../components/Notice';
 import { Paged } from '../../components/Paged';
@@ -40,12 +40,18 @@ type Overrides = Map<string, { item: Item; isDeleted: boolean }>;
 
 export function Listing(props: ListingProps): JSX.Element {
   const [overrides, setOverrides] = useState<Overrides>(new Map());
+  const [added, setAdded] = useState<AddedProps>();
+  // Both belong to one query: another may select other fields, or fail.
+  useLayoutEffect(() => {
+    setOverrides(new Map());
+    setAdded(undefined);
+  }, [JSON.stringify(props.queryKey)]);
   const override = (item: Item, isDeleted: boolean): void => {
+    setAdded(undefined);
     setOverrides((last) => new Map(last).set(item.key, { item, isDeleted }));
     props.onStale?.();
   };
   const [reloads, setReloads] = useState(0);
-  const [added, setAdded] = useState<AddedProps>();
   const reload = (news?: AddedProps): void => {
     setAdded(news);
     setReloads((last) => last + 1);
@@ -53,7 +59,12 @@ export function Listing(props: ListingProps): JSX.Element {
   };
   return (
     <>
-      <Tools {...props} onAdded={(summary, refusals = []) => reload({ summary, refusals })} refresh={() => reload()} />
+      <Tools
+        {...props}
+        onAdded={(summary, refusals = []) => reload({ summary, refusals })}
+        refresh={() => reload()}
+        onUse={() => setAdded(undefined)}
+      />
       {added && <Added {...added} />}
       <Paged
         queryKey={[...props.queryKey, reloads]}
@@ -131,11 +142,21 @@ function Page({ source, page, overrides, override, above, empty }: PageProps): J
   );
 }
 
-function Tools(props: ListingProps & { onAdded: OnAdded; refresh: () => void }): JSX.Element {
-  const { source, queryKey, fetcher, addButtons, onAdded, refresh } = props;
+interface ToolsProps extends ListingProps {
+  onAdded: OnAdded;
+  refresh: () => void;
+  /** Called when the user begins something new, which outdates the report on the last. */
+  onUse: () => void;
+}
+
+function Tools(props: ToolsProps): JSX.Element {
+  const { source, queryKey, fetcher, addButtons, onAdded, refresh, onUse } = props;
+  const onClick = ({ target }: Event): void => {
+    if (target instanceof HTMLButtonElement && !target.closest('dialog')) onUse();
+  };
   const isJson = showsJson();
   return (
-    <div class="row data-tools">
+    <div class="row data-tools" onClickCapture={onClick}>
       <div class="row">
         <nav class="data-switch" aria-label="View">
           <a href={hrefWithQuery({ view: undefined })} aria-current={!isJson}>

@@ -104,11 +104,25 @@ export function prettyPrint(json: string): string {
   return parts.join('');
 }
 
-/** Formats `edited` like `stored`: each unchanged token keeps the whitespace before it. */
-export function inLayoutOf(stored: string, edited: string): string {
+/** A token without the spelling of its escapes. */
+function normalized(token: string): string {
+  return token.startsWith('"') && token.includes('\\') ? JSON.stringify(JSON.parse(token)) : token;
+}
+
+/** Whether two JSON texts differ at most in whitespace and escapes. */
+export function isSameJson(one: string, other: string): boolean {
+  const compact = (json: string): string => tokenize(json).reduce((all, { text }) => all + normalized(text), '');
+  return compact(one) === compact(other);
+}
+
+/**
+ * Formats `edited` like `stored`: each unchanged token keeps the whitespace before it. If `edited` was converted from
+ * another notation, which respells strings, they get their stored escapes back, too.
+ */
+export function inLayoutOf(stored: string, edited: string, isConverted = false): string {
   const old = tokenize(stored);
-  const wanted = tokenize(edited).map(({ text }) => text);
-  const before = old.map(({ text }) => text);
+  const wanted = tokenize(edited).map(({ text }) => (isConverted ? normalized(text) : text));
+  const before = old.map(({ text }) => (isConverted ? normalized(text) : text));
   const steps = diffArrays(before, wanted, { maxEditLength: MAX_EDITS });
   if (!steps) return wanted.join('');
   const gap = (index: number): string => {
@@ -120,7 +134,7 @@ export function inLayoutOf(stored: string, edited: string): string {
   let removedGap = '';
   for (const { value, added, removed } of steps) {
     if (added) result += removedGap + value.join('');
-    else if (!removed) result += value.map((text, index) => gap(next + index) + text).join('');
+    else if (!removed) result += value.map((_, index) => gap(next + index) + old[next + index]?.text).join('');
     removedGap = removed ? gap(next) : '';
     if (!added) next += value.length;
   }

@@ -5,7 +5,7 @@
 //! error message says where to resume. CSV and TSV input is sent in the same way, but all its cells are
 //! validated first.
 
-use std::io::{self, Write};
+use std::io::Write;
 
 use clap::Args;
 use indicatif::ProgressBar;
@@ -24,7 +24,7 @@ use crate::{
         table_options::TableOptions,
         table_types::TableTypes,
     },
-    output::{Output, progress},
+    output::{Output, progress, terminal},
     session::Session,
 };
 
@@ -83,7 +83,7 @@ impl Insert {
             return print_all(session, input);
         }
         let bar = progress_bar(json_bytes);
-        let mut report = Report::new(io::stdout(), session.out.json);
+        let mut report = Report::new(terminal::stdout(), session.out.json);
         let mut target = Target { bulk: BulkInsert::new(documents.clone(), self.each, checkpoint), documents };
         let inserted = insert_all(&mut target, input, &mut report, &bar, IdNote::new(&session.out)).await;
         bar.finish_and_clear();
@@ -117,7 +117,7 @@ impl Insert {
             texts.iter().try_for_each(|text| printer.print(text))?;
             return Ok(printer.finish()?);
         }
-        let mut report = Report::new(io::stdout(), session.out.json);
+        let mut report = Report::new(terminal::stdout(), session.out.json);
         report.add(&documents.insert_texts(texts, self.each).await?);
         report.end()
     }
@@ -330,7 +330,7 @@ async fn insert_part<W: Write>(
 
 #[cfg(test)]
 mod tests {
-    use std::io::Read;
+    use std::io::{self, Read};
 
     use super::*;
 

@@ -52,6 +52,16 @@ func TestTables(t *testing.T) {
 	}
 }
 
+func TestAnEmptyNameNeverMeansAllMailboxes(t *testing.T) {
+	_, client := single(t)
+	ctx, limited := Context(t), meshstore.MailboxSettings{MaxMessages: 1}
+	Fails(t, client.Mailbox("").Configure(ctx, limited), meshstore.ErrInvalidArgument, "ConfigureMailboxes")
+	Fails(t, ErrorOf(client.Mailbox("").Subscriptions(ctx)), meshstore.ErrInvalidArgument, "Client.Subscriptions")
+	Equal(t, Must(client.Mailbox("any").Status(ctx))(t).Settings.MaxMessages, 0)
+	Check(t, client.ConfigureMailboxes(ctx, limited))
+	Equal(t, Must(client.Mailbox("any").Status(ctx))(t).Settings.MaxMessages, 1)
+}
+
 func TestBadInputGetsAClearError(t *testing.T) {
 	_, client := single(t)
 	ctx, state := Context(t), client.State()

@@ -2,6 +2,9 @@ package meshstore
 
 import (
 	"errors"
+	"fmt"
+	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -9,6 +12,9 @@ import (
 )
 
 const byteOrderMark = "\ufeff"
+
+// maxCredentialBytes is the size limit of a file. A bundle of all public CAs has about 250 KiB.
+const maxCredentialBytes = 4 << 20
 
 // descriptorPath matches the paths of file descriptors, whose numbers may later belong to other files.
 var descriptorPath = regexp.MustCompile(`^/dev/stdin$|/fd/\d+$`)
@@ -78,11 +84,25 @@ func (f *credentialFile) open(field, path string) error {
 
 // read keeps the previous content if it fails.
 func (f *credentialFile) read(path string) error {
-	content, err := os.ReadFile(path)
+	content, err := readHead(path, maxCredentialBytes+1)
+	if len(content) > maxCredentialBytes {
+		reason := fmt.Errorf("it has more than %d MiB, so it is no credential", maxCredentialBytes>>20)
+		return &fs.PathError{Op: "read", Path: path, Err: reason}
+	}
 	if err == nil {
 		f.content = strings.TrimPrefix(string(content), byteOrderMark)
 	}
 	return err
+}
+
+// readHead reads at most limit bytes of a file.
+func readHead(path string, limit int64) ([]byte, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	return io.ReadAll(io.LimitReader(file, limit))
 }
 
 func canBeReadAgain(path string) bool {

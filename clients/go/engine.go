@@ -314,7 +314,11 @@ func (e *Engine) RequestService(ctx context.Context, service string, content []b
 
 // SaveState replaces the node's state with a value in JSON of up to 56 KiB. It is deleted when the presence ends.
 func (e *Engine) SaveState(ctx context.Context, state any) error {
-	_, err := e.client.WithLease(e.lease).NodeStates().PutJSON(ctx, e.address, state)
+	encoded, err := encodeJSON("value", state)
+	if err != nil {
+		return err
+	}
+	_, err = e.client.WithLease(e.lease).NodeStates().Put(ctx, e.address, encoded)
 	return e.explain(err)
 }
 

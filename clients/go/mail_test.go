@@ -138,7 +138,7 @@ func TestAPublicationReachesItsSubscribers(t *testing.T) {
 	Equal(t, Must(small.Subscriptions(ctx))(t), []meshstore.Subscription{
 		{Mailbox: "small", Subject: "orders.*", SubscribeOptions: meshstore.SubscribeOptions{MaxPending: 1}},
 	})
-	Equal(t, len(Must(client.Mailbox("").Subscriptions(ctx))(t)), 2)
+	Equal(t, len(Must(client.Subscriptions(ctx))(t)), 2)
 
 	first := Must(client.Publish(ctx, "shop", "orders.new", []byte("1")))(t)
 	second := Must(client.Publish(ctx, "shop", "orders.new", []byte("2")))(t)

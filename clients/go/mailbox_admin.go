@@ -51,9 +51,20 @@ type DeadLetter struct {
 	Reason string
 }
 
-// Configure replaces the settings of the mailbox. The settings of the mailbox "" apply to all mailboxes that have none of their
-// own.
+// Configure replaces the settings of the mailbox.
 func (m *Mailbox) Configure(ctx context.Context, settings MailboxSettings) error {
+	if m.name == "" {
+		return invalid("mailbox", "must not be empty; for the default settings use Client.ConfigureMailboxes")
+	}
+	return m.configure(ctx, settings)
+}
+
+// ConfigureMailboxes replaces the settings of all mailboxes that have none of their own.
+func (c *Client) ConfigureMailboxes(ctx context.Context, settings MailboxSettings) error {
+	return c.Mailbox("").configure(ctx, settings)
+}
+
+func (m *Mailbox) configure(ctx context.Context, settings MailboxSettings) error {
 	if settings.MaxMessages < 0 || settings.MaxDeliveries < 0 || int64(settings.MaxDeliveries) > math.MaxUint32 {
 		return invalid("settings", "MaxMessages must not be negative, and MaxDeliveries must be from 0 to 4,294,967,295")
 	}

@@ -2,6 +2,7 @@ package meshstore
 
 import (
 	"context"
+	"reflect"
 
 	"google.golang.org/protobuf/proto"
 
@@ -16,7 +17,9 @@ type Op struct {
 	mail      *pb.Mail
 	// mesh is the mesh in which the mail's receiver is resolved. If it is empty, the client's mesh is used, if any.
 	mesh string
-	err  error
+	// prepare returns the actual Op, if that depends on what is stored.
+	prepare func(context.Context) Op
+	err     error
 }
 
 // PutOp creates or overwrites a record, like Put.
@@ -41,7 +44,13 @@ func (t Table) PutJSONOp(key string, value any) Op {
 	if err != nil {
 		return Op{err: err}
 	}
-	return t.PutOp(key, encoded)
+	return Op{prepare: func(ctx context.Context) Op {
+		merged, err := t.withStoredFields(ctx, key, reflect.TypeOf(value), encoded)
+		if err != nil {
+			return Op{err: err}
+		}
+		return t.PutOp(key, merged)
+	}}
 }
 
 // DeleteOp deletes a record. It is not an error if there is none.
@@ -81,6 +90,9 @@ func (c *Client) sortOps(ctx context.Context, ops []Op) (transaction, error) {
 	var sorted transaction
 	var meshes []string
 	for i, op := range ops {
+		if op.prepare != nil {
+			op = op.prepare(ctx)
+		}
 		switch {
 		case op.err != nil:
 			return sorted, op.err

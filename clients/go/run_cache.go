@@ -1,7 +1,8 @@
 // The cache file of an engine: a checksum followed by a GraphCache message of presence.proto. The clients of all languages share
 // this format.
 //
-// It is replaced by a rename, and not synced: after a crash of the machine it may be stale or corrupt, and both are handled.
+// The path may name another file by mistake. So a file is read or replaced only if it is empty or begins like a cache. It is
+// replaced by a rename after a sync, so that a crash of the machine cannot make it unrecognisable.
 
 package meshstore
 
@@ -14,9 +15,19 @@ import (
 	"os"
 	"time"
 
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	pb "meshstore/meshstorev1"
+)
+
+const (
+	// cacheHeadBytes is enough for the checksum and the names of the mesh and the node.
+	cacheHeadBytes = 1024
+	// The protobuf tags of the fields mesh, node and confirmed_at_ms, with which every cache begins.
+	meshTag = 0x0a
+	nodeTag = 0x12
+	timeTag = 0x18
 )
 
 var errDamagedCache = errors.New("it is damaged")
@@ -26,7 +37,46 @@ type cacheFile struct {
 	path, mesh, node string
 }
 
-// read returns nil if there is no file.
+// checkReplaceable checks that the path is free for a cache.
+func (f cacheFile) checkReplaceable() error {
+	info, err := os.Stat(f.path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if !info.Mode().IsRegular() {
+		return errors.New("it is not a regular file")
+	}
+	head, err := readHead(f.path, cacheHeadBytes)
+	if err == nil && len(head) > 0 && !beginsLikeCache(head) {
+		return errors.New("it holds other data")
+	}
+	return err
+}
+
+func beginsLikeCache(head []byte) bool {
+	if len(head) < crc32.Size {
+		return false
+	}
+	rest := skipName(skipName(head[crc32.Size:], meshTag), nodeTag)
+	return len(rest) > 0 && rest[0] == timeTag
+}
+
+// skipName returns the bytes after a string field, or nil unless they begin with a whole field that has this tag.
+func skipName(message []byte, tag byte) []byte {
+	if len(message) == 0 || message[0] != tag {
+		return nil
+	}
+	_, length := protowire.ConsumeBytes(message[1:])
+	if length < 0 {
+		return nil
+	}
+	return message[1+length:]
+}
+
+// read reads a file that has passed checkReplaceable. It returns nil if there is none.
 func (f cacheFile) read() (*snapshot, error) {
 	content, err := os.ReadFile(f.path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -61,11 +111,26 @@ func (f cacheFile) write(latest *snapshot) error {
 		return err
 	}
 	checksum := binary.BigEndian.AppendUint32(nil, crc32.Checksum(message, castagnoli))
-	temporary := f.path + ".tmp"
-	if err := os.WriteFile(temporary, append(checksum, message...), 0o666); err != nil {
+	if err := f.checkReplaceable(); err != nil {
+		return err
+	}
+	temporary := f.path + ".meshstore-tmp"
+	if err := writeSynced(temporary, append(checksum, message...)); err != nil {
 		return err
 	}
 	return os.Rename(temporary, f.path)
+}
+
+func writeSynced(path string, content []byte) error {
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	if _, err := file.Write(content); err != nil {
+		return err
+	}
+	return file.Sync()
 }
 
 func graphFrom(shown *pb.ShowGraphResponse) *graph {

@@ -47,7 +47,7 @@ type Presence struct {
 
 // EngineRunner returns a runner for a node of a mesh. It reads the cache file, and does not contact the store until it runs.
 //
-// Errors: ErrInvalidArgument.
+// Errors: ErrInvalidArgument, also if the path of the cache names a file with other data.
 func (c *Client) EngineRunner(config EngineConfig, options EngineOptions) (*EngineRunner, error) {
 	// Validate everything now, so that a mistake does not replace a running engine first.
 	if _, err := config.request(); err != nil {
@@ -64,6 +64,12 @@ func (c *Client) EngineRunner(config EngineConfig, options EngineOptions) (*Engi
 	}
 	// As for Join, the node may be given by its address.
 	name := strings.TrimPrefix(config.Node, qualifiedAddress(config.Mesh, ""))
+	cache := cacheFile{path: options.Cache, mesh: config.Mesh, node: name}
+	if cache.path != "" {
+		if err := cache.checkReplaceable(); err != nil {
+			return nil, invalid("Cache", "must name a new file or an engine's cache, but %s: %v; choose another path", cache.path, err)
+		}
+	}
 	r := &EngineRunner{config: config, options: options, name: name}
 	r.declared.set(declarations{version: 1})
 	var err error
@@ -76,7 +82,7 @@ func (c *Client) EngineRunner(config EngineConfig, options EngineOptions) (*Engi
 	if err != nil {
 		return nil, err
 	}
-	r.replica = newReplica(r.control, cacheFile{path: options.Cache, mesh: config.Mesh, node: r.name})
+	r.replica = newReplica(r.control, cache)
 	return r, nil
 }
 

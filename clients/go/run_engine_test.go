@@ -3,6 +3,7 @@
 package meshstore_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -290,12 +291,12 @@ func TestAnUnusableCacheFileIsIgnoredWithAWarning(t *testing.T) {
 	_, client := single(t)
 	square(t, client)
 	path := filepath.Join(t.TempDir(), "a.graph")
-	Check(t, os.WriteFile(path, []byte("left over"), 0o600))
+	Check(t, os.WriteFile(path, nil, 0o600))
 	startEngine(t, client, "a", meshstore.EngineOptions{Cache: path})
 	var intact []byte
 	Eventually(t, "the file is replaced", func() bool {
 		intact = Must(os.ReadFile(path))(t)
-		return string(intact) != "left over"
+		return len(intact) > 0
 	})
 
 	away, copied := offline(t), filepath.Join(t.TempDir(), "copy")
@@ -310,9 +311,8 @@ func TestAnUnusableCacheFileIsIgnoredWithAWarning(t *testing.T) {
 	}
 	Equal(t, isUsed("a", intact, "ignored"), true)
 	Equal(t, isUsed("b", intact, `is ignored: it belongs to the node "a"`), false)
-	// The checksum of nothing is 0.
-	Equal(t, isUsed("a", make([]byte, 4), "is ignored: it is damaged"), false)
-	for at := 0; at < len(intact); at += 1 + at/4 {
+	// A file that is damaged before the end of the names is not recognised as a cache.
+	for at := bytes.IndexByte(intact[4:], 0x18) + 5; at < len(intact); at += 1 + at/4 {
 		flipped := append([]byte(nil), intact...)
 		flipped[at] ^= 1
 		Equal(t, isUsed("a", flipped, "is ignored: it is damaged"), false)
@@ -328,6 +328,18 @@ func TestAnUnusableCacheFileIsIgnoredWithAWarning(t *testing.T) {
 	unwritable.stop()
 	unwritable.endsAs(t, meshstore.Stopped)
 	Equal(t, logged.count("cannot be written"), 1)
+}
+
+func TestAFileThatAnOptionNamesByMistakeIsRefused(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "mesh.yaml")
+	Check(t, os.WriteFile(path, []byte("mesh: {name: lab}\n"), 0o600))
+	config := meshstore.EngineConfig{Mesh: "lab", Node: "a"}
+	for cache, reason := range map[string]string{path: "other data", filepath.Dir(path): "not a regular file"} {
+		Fails(t, ErrorOf(offline(t).EngineRunner(config, meshstore.EngineOptions{Cache: cache})), meshstore.ErrInvalidArgument, reason)
+	}
+	endless := meshstore.Config{Endpoints: []string{"127.0.0.1:1"}, CAFile: "/dev/zero"}
+	Fails(t, ErrorOf(meshstore.NewClient(endless)), meshstore.ErrInvalidArgument, "more than 4 MiB")
 }
 
 func TestInvalidEnginesAndDeclarationsAreRefused(t *testing.T) {

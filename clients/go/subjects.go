@@ -52,8 +52,20 @@ func (m *Mailbox) Unsubscribe(ctx context.Context, subject string) error {
 	return m.engine.explain(err)
 }
 
-// Subscriptions returns the subscriptions of the mailbox, ordered by subject. The mailbox "" returns those of all mailboxes.
+// Subscriptions returns the subscriptions of the mailbox, ordered by subject.
 func (m *Mailbox) Subscriptions(ctx context.Context) ([]Subscription, error) {
+	if m.name == "" {
+		return nil, invalid("mailbox", "must not be empty; for those of all mailboxes use Client.Subscriptions")
+	}
+	return m.subscriptions(ctx)
+}
+
+// Subscriptions returns the subscriptions of all mailboxes, ordered by mailbox and subject.
+func (c *Client) Subscriptions(ctx context.Context) ([]Subscription, error) {
+	return c.Mailbox("").subscriptions(ctx)
+}
+
+func (m *Mailbox) subscriptions(ctx context.Context) ([]Subscription, error) {
 	return collect(0, func(page *pb.PageRequest) ([]Subscription, string, error) {
 		listed, err := pb.NewMailboxClient(m.client).ListSubscriptions(ctx, &pb.ListSubscriptionsRequest{Mailbox: m.name, Page: page})
 		return convertAll(listed.GetSubscriptions(), subscriptionFrom), listed.GetNextCursor(), err

@@ -2,7 +2,8 @@ package meshstore
 
 import (
 	"context"
-	"encoding/json"
+	"errors"
+	"reflect"
 	"strings"
 	"time"
 
@@ -36,8 +37,9 @@ type Record struct {
 	Version Version
 }
 
-// Decode decodes the value as JSON, like json.Unmarshal.
-func (r Record) Decode(into any) error { return json.Unmarshal(r.Value, into) }
+// Decode decodes the value as JSON, like json.Unmarshal. Into an any, a map[string]any or an []any, it decodes an integer beyond
+// 2^53 as a json.Number, since a float64 would round it.
+func (r Record) Decode(into any) error { return decodeJSON(r.Value, into) }
 
 func stateRecord(stored *pb.GetStateResponse) Record {
 	return Record{stored.GetKey(), stored.GetValue(), versionFrom(stored.GetVersion())}
@@ -100,21 +102,33 @@ func (t Table) Put(ctx context.Context, key string, value []byte) (revision uint
 	return written.GetRevision(), err
 }
 
-// PutJSON encodes a value with json.Marshal, and puts it.
+// PutJSON encodes a value with json.Marshal, and puts it. For a struct it first reads the record, and keeps the stored fields that
+// the struct lacks. To remove those, use Put.
 func (t Table) PutJSON(ctx context.Context, key string, value any) (revision uint64, err error) {
 	encoded, err := encodeJSON("value", value)
+	if err == nil {
+		encoded, err = t.withStoredFields(ctx, key, reflect.TypeOf(value), encoded)
+	}
 	if err != nil {
 		return 0, t.client.failedWrite(err)
 	}
 	return t.Put(ctx, key, encoded)
 }
 
-func encodeJSON(field string, value any) ([]byte, error) {
-	encoded, err := json.Marshal(value)
-	if err != nil {
-		return nil, invalid(field, "cannot be written as JSON: %v", err)
+// withStoredFields adds to the JSON of a value what its type lacks of the stored record.
+func (t Table) withStoredFields(ctx context.Context, key string, kind reflect.Type, encoded []byte) ([]byte, error) {
+	if !hasStructs(kind) {
+		return encoded, nil
 	}
-	return encoded, nil
+	t.client = t.client.WithRead(Linearizable())
+	stored, err := t.Get(ctx, key)
+	if errors.Is(err, ErrNotFound) {
+		return encoded, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return writeBack(kind, stored.Value, encoded), nil
 }
 
 // Get reads a record. Errors: ErrNotFound.

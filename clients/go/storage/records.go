@@ -2,7 +2,6 @@ package storage
 
 import (
 	"context"
-	"encoding/json"
 
 	"meshstore"
 )
@@ -56,7 +55,7 @@ func (r *records) DeleteState(ctx context.Context, key string) error {
 }
 
 func (r *records) SaveNodeState(ctx context.Context, nodeID string, state any) error {
-	_, err := r.client.NodeStates().PutJSON(ctx, nodeID, state)
+	_, err := r.client.NodeStates().PutJSON(ctx, nodeID, whole(state))
 	return r.report(err, "save node state %q", nodeID)
 }
 
@@ -78,7 +77,7 @@ func (r *records) AppendLog(ctx context.Context, term, index uint64, entry any) 
 func (r *records) GetLog(ctx context.Context, index uint64) (decoded any, _ error) {
 	entry, err := r.client.Log(r.logGroup).Get(ctx, index)
 	if err == nil {
-		err = json.Unmarshal(entry.Entry, &decoded)
+		err = meshstore.Record{Value: entry.Entry}.Decode(&decoded)
 	}
 	return decoded, r.report(err, "get log entry %d", index)
 }
@@ -87,7 +86,7 @@ func (r *records) GetLogs(ctx context.Context, start, end uint64) ([]any, error)
 	entries, err := r.client.Log(r.logGroup).List(ctx, start, end)
 	decoded := make([]any, len(entries))
 	for i := 0; i < len(entries) && err == nil; i++ {
-		err = json.Unmarshal(entries[i].Entry, &decoded[i])
+		err = meshstore.Record{Value: entries[i].Entry}.Decode(&decoded[i])
 	}
 	if err != nil {
 		return nil, r.report(err, "get log entries %d to %d", start, end)
@@ -96,7 +95,7 @@ func (r *records) GetLogs(ctx context.Context, start, end uint64) ([]any, error)
 }
 
 func (r *records) SaveRoute(ctx context.Context, destination string, route any) error {
-	_, err := r.client.Routes().PutJSON(ctx, destination, route)
+	_, err := r.client.Routes().PutJSON(ctx, destination, whole(route))
 	return r.report(err, "save route %q", destination)
 }
 
@@ -127,7 +126,7 @@ func (r *records) DeleteRoute(ctx context.Context, destination string) error {
 }
 
 func (r *records) SaveConfig(ctx context.Context, key string, value any) error {
-	_, err := r.client.Config().PutJSON(ctx, key, value)
+	_, err := r.client.Config().PutJSON(ctx, key, whole(value))
 	return r.report(err, "save config %q", key)
 }
 
@@ -140,6 +139,9 @@ func (r *records) DeleteConfig(ctx context.Context, key string) error {
 	_, err := r.client.Config().Delete(ctx, key)
 	return r.report(err, "delete config %q", key)
 }
+
+// whole keeps PutJSON from merging a struct with the stored value. This interface reads values only as maps, which lack no field.
+func whole(value any) *any { return &value }
 
 func getJSON(ctx context.Context, table meshstore.Table, key string) (value any, _ error) {
 	record, err := table.Get(ctx, key)

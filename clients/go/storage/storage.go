@@ -36,7 +36,8 @@ type Message struct {
 // Records are the operations that the storage and its transactions share.
 //
 // Store and Save create or overwrite. Get and Delete fail with ErrNotFound if there is no such record. Values of the type any are
-// written with json.Marshal, and decoded by json.Unmarshal into maps, slices, strings, float64 and bool.
+// written with json.Marshal, and decoded by json.Unmarshal into maps, slices, strings, float64 and bool. An integer beyond 2^53 is
+// decoded as a json.Number.
 type Records interface {
 	StoreMessage(ctx context.Context, message *Message) error
 	GetMessage(ctx context.Context, id string) (*Message, error)

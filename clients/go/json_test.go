@@ -1,0 +1,62 @@
+package meshstore_test
+
+import (
+	"testing"
+
+	"meshstore"
+	. "meshstore/internal/testcluster"
+)
+
+func TestAStructChangesOnlyItsEditedFields(t *testing.T) {
+	type hop struct {
+		Via string `json:"via"`
+	}
+	type route struct {
+		Cost  int
+		Price float64 `json:"price"`
+		Note  string  `json:"note,omitempty"`
+		Hops  []hop   `json:"hops"`
+	}
+	_, client := single(t)
+	ctx, routes := Context(t), client.Routes()
+	const stored = `{"cost":1,"hops":[{"mtu":9000,"via":"a"},{"mtu":1500,"via":"b"}],"new":true,"note":"x","price":1.10}`
+	const edited = `{"cost":2,"hops":[{"mtu":1500,"via":"b"},{"mtu":9000,"via":"a"}],"new":true,"price":1.10}`
+
+	for _, write := range []func(route) error{
+		func(value route) error { return ErrorOf(routes.PutJSON(ctx, "r", &value)) },
+		func(value route) error { return ErrorOf(client.Apply(ctx, routes.PutJSONOp("r", value))) },
+		func(value route) error {
+			return ErrorOf(client.Transact(ctx, func(tx *meshstore.Client) error { return ErrorOf(tx.Routes().PutJSON(ctx, "r", value)) }))
+		},
+	} {
+		Must(routes.Put(ctx, "r", []byte(stored)))(t)
+		var value route
+		Check(t, Must(routes.Get(ctx, "r"))(t).Decode(&value))
+		value.Cost, value.Note = 2, ""
+		value.Hops[0], value.Hops[1] = value.Hops[1], value.Hops[0]
+		Check(t, write(value))
+		Equal(t, string(Must(routes.Get(ctx, "r"))(t).Value), edited)
+	}
+
+	Must(routes.Put(ctx, "r", []byte(`"of another type"`)))(t)
+	Must(routes.PutJSON(ctx, "r", hop{"c"}))(t)
+	Equal(t, string(Must(routes.Get(ctx, "r"))(t).Value), `{"via":"c"}`)
+}
+
+func TestAMapKeepsLargeIntegers(t *testing.T) {
+	_, client := single(t)
+	ctx, config := Context(t), client.Config()
+	Must(config.Put(ctx, "c", []byte(`{"ids":[1234567890123456789,-9007199254740993],"n":1}`)))(t)
+	var value map[string]any
+	Check(t, Must(config.Get(ctx, "c"))(t).Decode(&value))
+	value["n"] = value["n"].(float64) + 1
+	Must(config.PutJSON(ctx, "c", value))(t)
+	Equal(t, string(Must(config.Get(ctx, "c"))(t).Value), `{"ids":[1234567890123456789,-9007199254740993],"n":2}`)
+}
+
+func TestDecodeFillsTheStructThatAnInterfacePointsTo(t *testing.T) {
+	var account struct{ ID uint64 }
+	var into any = &account
+	Check(t, meshstore.Record{Value: []byte(`{"ID":1234567890123456789}`)}.Decode(&into))
+	Equal(t, account.ID, 1234567890123456789)
+}

@@ -97,6 +97,8 @@ export interface DatabaseOptions extends CommonOptions {
   deadlineMs?: number;
   /** Only for `postgresql`: the maximum number of connections, at most 1,000. Default: 10. */
   poolSize?: number;
+  /** Only for `redis`: accepts a server whose `maxmemory-policy` can evict the whole store, as for a cache. */
+  allowEviction?: boolean;
 }
 
 /** Browsers have `indexeddb` and `cluster`. Node.js has all but `indexeddb`. */
@@ -211,7 +213,8 @@ const storeName: Check<string> = (value, argument) => {
 function inDatabase(backend: DatabaseOptions['backend'], schemes: string[]): (given: unknown) => Options {
   return (given) => {
     const checks = { ...COMMON, url: databaseUrl(schemes), name: storeName, deadlineMs };
-    const options = members(given, backend === 'postgresql' ? { ...checks, poolSize } : checks);
+    const own = { postgresql: { poolSize }, mongodb: {}, redis: { allowEviction: flag } }[backend];
+    const options = members(given, { ...checks, ...(own as object) });
     return { ...options, backend, url: required(options.url, 'url') };
   };
 }

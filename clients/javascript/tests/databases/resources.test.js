@@ -6,7 +6,7 @@ import { beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 import { numbered, openForTest } from '../support/backends.js';
 import { until } from '../support/cluster.js';
 import { PgBouncer } from '../support/databases.js';
-import { captureWarnings, useServers } from './support.js';
+import { useServers } from './support.js';
 
 const servers = useServers(['postgresql', 'redis']);
 
@@ -25,10 +25,9 @@ describe('a Redis of 8 MiB', () => {
   }
 
   test('is not filled by a key that is written again and again', async () => {
-    captureWarnings();
     await setPolicy('allkeys-lru');
     await servers.redis.send('SET', 'theirs', 'kept');
-    const values = (await openForTest(servers.redis.newStore())).namespace();
+    const values = (await openForTest({ ...servers.redis.newStore(), allowEviction: true })).namespace();
     for (let n = 1; n <= 3_000; n += 1) await values.set('session', { n, content: 'x'.repeat(4_000) });
     expect(await values.getEntry('session')).toMatchObject({ value: { n: 3_000 }, info: { version: 3_000 } });
     expect(await servers.redis.send('GET', 'theirs')).toBe('kept');
@@ -95,11 +94,14 @@ describe('a Redis of 8 MiB', () => {
     { maxmemory: '8mb', policy: 'volatile-lru', canEvict: false },
     { maxmemory: '8mb', policy: 'noeviction', canEvict: false },
     { maxmemory: '0', policy: 'allkeys-lru', canEvict: false },
-  ])('warns at open if $policy with $maxmemory can evict the store', async ({ maxmemory, policy, canEvict }) => {
-    const warnings = captureWarnings();
+  ])('is refused if $policy with $maxmemory can evict the store', async ({ maxmemory, policy, canEvict }) => {
     await servers.redis.send('CONFIG', 'SET', 'maxmemory', maxmemory, 'maxmemory-policy', policy);
-    const storage = await openForTest(servers.redis.newStore());
-    expect(warnings).toEqual(canEvict ? [expect.stringContaining(`maxmemory-policy ${policy}, so it may evict`)] : []);
+    const options = servers.redis.newStore();
+    if (canEvict) {
+      await expect(openForTest(options)).rejects.toThrow(`maxmemory-policy ${policy}, so it may evict`);
+      expect(await servers.redis.send('DBSIZE')).toBe(0);
+    }
+    const storage = await openForTest({ ...options, allowEviction: canEvict });
     expect(storage.isDurable).toBe(!canEvict);
   });
 });

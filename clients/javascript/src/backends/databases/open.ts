@@ -19,11 +19,12 @@ export function openDatabase({
   name = 'meshstore',
   deadlineMs = 10_000,
   poolSize = 10,
+  allowEviction = false,
 }: DatabaseOptions): Promise<Backend> {
   const secrets = secretsOf(url);
   let database: Database;
   try {
-    database = new DATABASES[backend]({ url, name, timeoutMs: deadlineMs, poolSize });
+    database = new DATABASES[backend]({ url, name, timeoutMs: deadlineMs, poolSize, allowEviction });
   } catch (error) {
     if (error instanceof MeshstoreError) throw error;
     throw invalid('url', `is not accepted by the driver: ${reasonOf(error, secrets)}`);

@@ -6,7 +6,7 @@
 
 import type * as redis from 'redis';
 
-import { Unavailable, type MeshstoreError } from '../../errors.js';
+import { refused, Unavailable, type MeshstoreError } from '../../errors.js';
 import { warn } from '../../warn.js';
 import {
   EMPTY_HEAD,
@@ -116,10 +116,10 @@ export class Redis implements Database {
   async open(): Promise<Properties> {
     await this.get([]);
     const { isAppendOnly, maxMemory, evictingPolicy } = await this.#info();
-    if (evictingPolicy) {
-      warn(
+    if (evictingPolicy && !this.#settings.allowEviction) {
+      throw refused(
         `Redis has maxmemory-policy ${evictingPolicy}, so it may evict the whole store ${this.#settings.name} when it is full; ` +
-          'set maxmemory-policy to noeviction or a volatile-* policy',
+          'set maxmemory-policy to noeviction or a volatile-* policy, or pass allowEviction: true for a cache',
       );
     }
     return {

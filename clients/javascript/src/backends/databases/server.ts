@@ -11,6 +11,8 @@ export interface ServerSettings {
   timeoutMs: number;
   /** The maximum number of connections to PostgreSQL. */
   poolSize: number;
+  /** Whether a Redis that can evict the store is accepted. */
+  allowEviction: boolean;
 }
 
 export type Reason = 'credentials' | 'permission' | 'full' | 'other';

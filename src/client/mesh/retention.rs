@@ -6,6 +6,7 @@ use meshstore_api::{
     proto::v1,
 };
 
+use super::mailbox::check_name;
 use crate::{Client, Page, PageRequest, ReadMode, Retention, Stored, Written, pages};
 
 /// The retention rules for messages; see [`Client::retention`]. A mailbox holds the messages to one receiver. `None` means all
@@ -31,7 +32,7 @@ impl Retentions {
     /// Errors: `InvalidArgument` if the rule limits nothing, has an age of less than a second, or would keep no messages.
     pub async fn set(&self, mailbox: Option<&str>, change: impl Into<RetentionChange>) -> Result<Written> {
         let (retention, mask) = Retention::with_mask(change.into())?;
-        let mailbox = mailbox_name(mailbox);
+        let mailbox = mailbox_name(mailbox)?;
         let retention = Some(retention.into());
         self.client.write(v1::SetRetentionRequest { attempt: None, mailbox, retention, update_mask: mask.0 }).await
     }
@@ -40,7 +41,8 @@ impl Retentions {
     ///
     /// Errors: `NotFound` if it has none of its own.
     pub async fn get(&self, mailbox: Option<&str>) -> Result<Stored<Retention>> {
-        let response = self.client.read(v1::GetRetentionRequest { read: None, mailbox: mailbox_name(mailbox) }).await?;
+        let response =
+            self.client.read(v1::GetRetentionRequest { read: None, mailbox: mailbox_name(mailbox)? }).await?;
         <(String, Stored<Retention>)>::try_from(response).map(|(_, stored)| stored)
     }
 
@@ -48,7 +50,7 @@ impl Retentions {
     ///
     /// Errors: `NotFound` if there is none.
     pub async fn delete(&self, mailbox: Option<&str>) -> Result<Written> {
-        self.client.write(v1::DeleteRetentionRequest { attempt: None, mailbox: mailbox_name(mailbox) }).await
+        self.client.write(v1::DeleteRetentionRequest { attempt: None, mailbox: mailbox_name(mailbox)? }).await
     }
 
     /// One page of the rules, in order of the mailboxes' names. The rule for all other mailboxes has the empty name and comes
@@ -67,6 +69,6 @@ impl Retentions {
     }
 }
 
-fn mailbox_name(mailbox: Option<&str>) -> String {
-    mailbox.unwrap_or_default().to_owned()
+fn mailbox_name(mailbox: Option<&str>) -> Result<String> {
+    Ok(mailbox.map(check_name).transpose()?.unwrap_or_default().to_owned())
 }

@@ -60,8 +60,11 @@ enum FullAction {
 
 impl Configure {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
-        let name = self.mailbox.unwrap_or_default();
-        session.out.written(session.writer()?.mailbox(name).configure(self.changes).await?)
+        let client = session.writer()?;
+        session.out.written(match self.mailbox {
+            Some(name) => client.mailbox(name).configure(self.changes).await?,
+            None => client.mailboxes().configure(self.changes).await?,
+        })
     }
 }
 

@@ -11,7 +11,7 @@ use meshstore_api::{
 
 use super::{
     DeadLetter, Mailbox, MailboxActivity, MailboxSettings, MailboxSettingsChange, MailboxStatus, MailboxTotals,
-    Mailboxes,
+    Mailboxes, check_name,
 };
 use crate::{Page, PageRequest, Written, pages, transport::endpoints::Preference};
 
@@ -51,7 +51,7 @@ impl Mailboxes {
     ///
     /// Errors: `InvalidArgument`.
     pub async fn configure(&self, change: impl Into<MailboxSettingsChange>) -> Result<Written> {
-        self.client.mailbox("").configure(change).await
+        self.client.mailbox("").send_settings(change.into()).await
     }
 
     /// The settings of all mailboxes that have none of their own.
@@ -140,7 +140,12 @@ impl Mailbox {
     ///
     /// Errors: `InvalidArgument`.
     pub async fn configure(&self, change: impl Into<MailboxSettingsChange>) -> Result<Written> {
-        let (settings, mask) = MailboxSettings::with_mask(change.into())?;
+        check_name(&self.name)?;
+        self.send_settings(change.into()).await
+    }
+
+    async fn send_settings(&self, change: MailboxSettingsChange) -> Result<Written> {
+        let (settings, mask) = MailboxSettings::with_mask(change)?;
         let mailbox = self.name.clone();
         let settings = Some(settings.into());
         self.client.write(v1::ConfigureMailboxRequest { attempt: None, mailbox, settings, update_mask: mask.0 }).await

@@ -21,6 +21,7 @@ pub use meshstore_api::model::{
     },
     update_mask::MailboxSettingsChange,
 };
+use meshstore_api::{Error, Result};
 
 pub(super) use self::receive::MAX_POLL_WAIT;
 pub use self::{
@@ -30,6 +31,14 @@ pub use self::{
     send::Committed,
 };
 use crate::Client;
+
+/// Checks the name of one mailbox for a request in which the empty name means all mailboxes.
+pub(super) fn check_name(name: &str) -> Result<&str> {
+    match name {
+        "" => Err(Error::invalid("mailbox", "", "must not be empty")),
+        name => Ok(name),
+    }
+}
 
 /// All mailboxes; see [`Client::mailboxes`].
 #[derive(Clone, Debug)]

@@ -18,14 +18,14 @@ impl Mailboxes {
     ///
     /// Errors: as for [`Mailbox::subscriptions`].
     pub async fn subscriptions(&self, page: PageRequest) -> Result<Page<Subscription>> {
-        self.client.mailbox("").subscriptions(page).await
+        self.client.mailbox("").list_subscriptions(page).await
     }
 
     /// The subscriptions of all mailboxes, at one revision.
     ///
     /// Errors: as for [`Mailbox::subscriptions`].
     pub async fn all_subscriptions(&self) -> Result<Vec<Subscription>> {
-        self.client.mailbox("").all_subscriptions().await
+        pages::all(|page| self.subscriptions(page)).await
     }
 }
 
@@ -50,6 +50,11 @@ impl Mailbox {
     ///
     /// Errors: `InvalidArgument` if the cursor is not from this list; `ViewTooOld` if its revision can no longer be read.
     pub async fn subscriptions(&self, page: PageRequest) -> Result<Page<Subscription>> {
+        super::check_name(&self.name)?;
+        self.list_subscriptions(page).await
+    }
+
+    async fn list_subscriptions(&self, page: PageRequest) -> Result<Page<Subscription>> {
         let request = v1::ListSubscriptionsRequest { read: None, mailbox: self.name.clone(), page: Some(page.into()) };
         self.client.read(request).await?.try_into()
     }

@@ -377,6 +377,10 @@ async fn requests_are_checked(client: &Client) {
     let long_key = valid().with_dedup_key("k".repeat(256));
     assert_eq!(invalid_field(mailboxes.commit_mail(vec![long_key]).await), "mail[0].dedup_key");
     assert_eq!(invalid_field(client.mailbox("").next().await), "mailbox");
+    assert_eq!(invalid_field(client.mailbox("").configure(MailboxSettings::default()).await), "mailbox");
+    assert_eq!(invalid_field(client.mailbox("").all_subscriptions().await), "mailbox");
+    let keep_many = Retention { max_age_ms: None, max_count: Some(1_000_000) };
+    assert_eq!(invalid_field(client.retention().set(Some(""), keep_many).await), "mailbox");
     assert_eq!(invalid_field(mailbox.receive(1_001, LONG).await), "max_messages");
     assert_eq!(invalid_field(mailbox.clone().with_claim_time(Duration::ZERO).next().await), "claim_ms");
     mailbox.ack([]).await.unwrap();

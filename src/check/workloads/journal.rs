@@ -51,7 +51,7 @@ async fn append(client: &Client, value: u64) -> Result<Option<Reply>> {
     transaction.put_state(NAME, next.to_string())?;
     if log.len() >= MAX_ITEMS {
         let until = log[MAX_ITEMS / 2].0;
-        transaction.delete_entries(NAME, Indexes { first: 0, last: until }).await?;
+        transaction.delete_entries(NAME, 0..=until).await?;
         for (old, _) in log.iter().take_while(|(old, _)| *old <= until) {
             transaction.delete_message(&id(*old)).await?;
         }

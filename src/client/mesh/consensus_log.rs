@@ -1,5 +1,7 @@
 //! Consensus logs: the Raft log of the cluster, and the logs of groups.
 
+use std::ops::RangeBounds;
+
 use meshstore_api::{
     Result,
     model::consensus_log::{LogEntry, StoredEntry},
@@ -121,7 +123,7 @@ impl GroupLog {
     /// none.
     ///
     /// Errors: `Refused` if there are more than 4,096.
-    pub async fn delete(&self, indexes: impl Into<IndexRange>) -> Result<Written> {
+    pub async fn delete(&self, indexes: impl RangeBounds<u64> + Into<IndexRange>) -> Result<Written> {
         let indexes = indexes.into();
         let request = v1::DeleteEntriesRequest {
             attempt: None,

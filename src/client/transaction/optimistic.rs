@@ -14,6 +14,7 @@
 
 use std::{
     collections::BTreeMap,
+    ops::RangeBounds,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -464,7 +465,11 @@ impl OpenTransaction {
     /// Deletes the entries in this range of indexes, and returns how many there were.
     ///
     /// Errors: as for [`get_message`](Self::get_message).
-    pub async fn delete_entries(&self, group: &str, indexes: impl Into<IndexRange>) -> Result<usize> {
+    pub async fn delete_entries(
+        &self,
+        group: &str,
+        indexes: impl RangeBounds<u64> + Into<IndexRange>,
+    ) -> Result<usize> {
         let entries = self.record_failure(self.list_entries(group, indexes).await)?;
         for LogEntry { term, index, .. } in &entries {
             let record = RecordId::LogEntry(EntryId { group: group.into(), index: *index, term: *term });

@@ -1,5 +1,7 @@
 //! The consensus log API: the Raft log of the cluster, and the logs that applications keep for their own Raft groups.
 
+use std::ops::RangeInclusive;
+
 use meshstore::{
     Client, Error,
     client::{PageRequest, consensus_log::Indexes},
@@ -58,14 +60,14 @@ async fn a_range_is_deleted_whole(client: &Client) {
         log.append(1, index, "null").await.unwrap();
     }
     log.append(2, 5, "null").await.unwrap();
-    log.delete(indexes(3, 5)).await.unwrap();
+    log.delete(3..=5).await.unwrap();
     let left = async || log.list_all(ALL).await.unwrap().iter().map(|entry| entry.index).collect::<Vec<_>>();
     assert_eq!(left().await, [1, 2, 6, 7, 8, 9]);
-    log.delete(indexes(3, 5)).await.unwrap();
-    log.delete(indexes(9, 3)).await.unwrap();
+    log.delete(3..=5).await.unwrap();
+    log.delete(RangeInclusive::new(9, 3)).await.unwrap();
     assert_eq!(left().await, [1, 2, 6, 7, 8, 9]);
     log.append(1, 4, "\"again\"").await.unwrap();
-    log.delete(indexes(6, 0)).await.unwrap();
+    log.delete(6..).await.unwrap();
     assert_eq!(left().await, [1, 2, 4]);
 }
 

@@ -84,9 +84,9 @@ async fn a_log_read_includes_the_writes_of_the_transaction(client: &Client) {
         let refused = open.append_entry(&group, term, index, "1").await;
         assert!(matches!(&refused, Err(Error::Refused(reason)) if reason.contains("already")), "{refused:?}");
     }
-    assert_eq!(open.delete_entries(&group, Indexes { first: 2, last: 3 }).await.unwrap(), 4);
+    assert_eq!(open.delete_entries(&group, 2..=3).await.unwrap(), 4);
     assert_eq!(open.list_entries(&group, ALL).await.unwrap(), [entry(1, 1), entry(1, 9)]);
-    assert_eq!(open.delete_entries(&group, Indexes { first: 2, last: 3 }).await.unwrap(), 0);
+    assert_eq!(open.delete_entries(&group, 2..=3).await.unwrap(), 0);
     let refused = open.append_entry(&group, 1, 3, "1").await;
     assert!(matches!(&refused, Err(Error::Refused(reason)) if reason.contains("in another")), "{refused:?}");
     assert_eq!(positions(client, &group).await, [(1, 1), (2, 1), (2, 2), (3, 1)]);

@@ -262,6 +262,7 @@ async fn values(script: &mut Script) {
     script.write("Storage/SwapNamespaces", json!({"name": "n", "other": "other"})).await;
     script.write("Storage/Set", json!({"namespace": "n", "set": {"key": "k", "value": value}})).await;
     script.write("Storage/Clear", json!({"namespace": "n"})).await;
+    script.write("Storage/ClearAll", json!({})).await;
     script.write("Storage/DeleteNamespace", json!({"name": "n", "recursive": true})).await;
 }
 

@@ -77,9 +77,11 @@ type StorageClient interface {
 	// Restores a value and its attributes as they were at a revision, as a new version. NOT_FOUND if there was no value then.
 	// INVALID_ARGUMENT if that version is no longer kept.
 	Restore(ctx context.Context, in *StorageRestoreRequest, opts ...grpc.CallOption) (*StorageSetResponse, error)
-	// Deletes all values of a namespace, or of all namespaces, immediately, with their older versions. The namespaces stay, with
-	// their settings and indexes. Succeeds even if there is no such namespace.
+	// Deletes all values of a namespace immediately, with their older versions. The namespace stays, with its settings and indexes.
+	// Succeeds even if there is no such namespace.
 	Clear(ctx context.Context, in *StorageClearRequest, opts ...grpc.CallOption) (*WriteResponse, error)
+	// Clears all namespaces at one revision, except `etcd`, which holds the keys of etcd's clients.
+	ClearAll(ctx context.Context, in *StorageClearAllRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Shows how much is stored in all namespaces together.
 	GetStatus(ctx context.Context, in *StorageStatusRequest, opts ...grpc.CallOption) (*StorageStatusResponse, error)
 	// Begins an interactive transaction on the leader, and returns its id. Send the id in the `meshstore-transaction` header of each
@@ -87,7 +89,8 @@ type StorageClient interface {
 	//
 	// These calls may belong to a transaction:
 	//
-	//   - Storage: all calls, except DeleteNamespace, SwapNamespaces, Clear, GetStatus, and those for indexes and for transactions
+	//   - Storage: all calls, except DeleteNamespace, SwapNamespaces, Clear, ClearAll, GetStatus, and those for indexes and for
+	//     transactions
 	//   - Mesh: the calls that write, read, delete and list messages, state, node states, routes and configuration
 	//   - Broker: the calls that insert, read, change and delete documents
 	//   - Topology: the calls that read and change meshes, and ReportApplied, but not Confirm, Rollback, History, Diff and the other
@@ -365,6 +368,15 @@ func (c *storageClient) Clear(ctx context.Context, in *StorageClearRequest, opts
 	return out, nil
 }
 
+func (c *storageClient) ClearAll(ctx context.Context, in *StorageClearAllRequest, opts ...grpc.CallOption) (*WriteResponse, error) {
+	out := new(WriteResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Storage/ClearAll", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *storageClient) GetStatus(ctx context.Context, in *StorageStatusRequest, opts ...grpc.CallOption) (*StorageStatusResponse, error) {
 	out := new(StorageStatusResponse)
 	err := c.cc.Invoke(ctx, "/meshstore.v1.Storage/GetStatus", in, out, opts...)
@@ -465,9 +477,11 @@ type StorageServer interface {
 	// Restores a value and its attributes as they were at a revision, as a new version. NOT_FOUND if there was no value then.
 	// INVALID_ARGUMENT if that version is no longer kept.
 	Restore(context.Context, *StorageRestoreRequest) (*StorageSetResponse, error)
-	// Deletes all values of a namespace, or of all namespaces, immediately, with their older versions. The namespaces stay, with
-	// their settings and indexes. Succeeds even if there is no such namespace.
+	// Deletes all values of a namespace immediately, with their older versions. The namespace stays, with its settings and indexes.
+	// Succeeds even if there is no such namespace.
 	Clear(context.Context, *StorageClearRequest) (*WriteResponse, error)
+	// Clears all namespaces at one revision, except `etcd`, which holds the keys of etcd's clients.
+	ClearAll(context.Context, *StorageClearAllRequest) (*WriteResponse, error)
 	// Shows how much is stored in all namespaces together.
 	GetStatus(context.Context, *StorageStatusRequest) (*StorageStatusResponse, error)
 	// Begins an interactive transaction on the leader, and returns its id. Send the id in the `meshstore-transaction` header of each
@@ -475,7 +489,8 @@ type StorageServer interface {
 	//
 	// These calls may belong to a transaction:
 	//
-	//   - Storage: all calls, except DeleteNamespace, SwapNamespaces, Clear, GetStatus, and those for indexes and for transactions
+	//   - Storage: all calls, except DeleteNamespace, SwapNamespaces, Clear, ClearAll, GetStatus, and those for indexes and for
+	//     transactions
 	//   - Mesh: the calls that write, read, delete and list messages, state, node states, routes and configuration
 	//   - Broker: the calls that insert, read, change and delete documents
 	//   - Topology: the calls that read and change meshes, and ReportApplied, but not Confirm, Rollback, History, Diff and the other
@@ -587,6 +602,9 @@ func (UnimplementedStorageServer) Restore(context.Context, *StorageRestoreReques
 }
 func (UnimplementedStorageServer) Clear(context.Context, *StorageClearRequest) (*WriteResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Clear not implemented")
+}
+func (UnimplementedStorageServer) ClearAll(context.Context, *StorageClearAllRequest) (*WriteResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method ClearAll not implemented")
 }
 func (UnimplementedStorageServer) GetStatus(context.Context, *StorageStatusRequest) (*StorageStatusResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method GetStatus not implemented")
@@ -1099,6 +1117,24 @@ func _Storage_Clear_Handler(srv interface{}, ctx context.Context, dec func(inter
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Storage_ClearAll_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StorageClearAllRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StorageServer).ClearAll(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Storage/ClearAll",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StorageServer).ClearAll(ctx, req.(*StorageClearAllRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Storage_GetStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(StorageStatusRequest)
 	if err := dec(in); err != nil {
@@ -1282,6 +1318,10 @@ var _Storage_serviceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Clear",
 			Handler:    _Storage_Clear_Handler,
+		},
+		{
+			MethodName: "ClearAll",
+			Handler:    _Storage_ClearAll_Handler,
 		},
 		{
 			MethodName: "GetStatus",

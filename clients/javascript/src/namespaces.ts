@@ -71,10 +71,10 @@ export class Namespaces {
     return this.#scope.result(results.page(items, response));
   }
 
-  /** Deletes the values of all namespaces. The namespaces stay. */
+  /** Deletes the values of all namespaces except `etcd`. The namespaces stay. */
   clearAll(options: Abortable = {}): Promise<bigint> {
     return this.#scope.write(async () => {
-      return (await this.#scope.until(options).call(method.clear, {})).revision;
+      return (await this.#scope.until(options).call(method.clearAll, {})).revision;
     });
   }
 

@@ -336,7 +336,7 @@ export class Storage {
     return this.#write(options, async (values, rest) => ({ revision: await values.setMetadata(key, metadata, rest) }));
   }
 
-  /** Deletes the values of one namespace, or without the option those of all namespaces. */
+  /** Deletes the values of one namespace, or without the option those of all namespaces except `etcd`. */
   clear(options: { namespace?: string } & t.Abortable = {}): Promise<Answer<{ revision: bigint }>> {
     return this.#writeResult(options, async () => {
       members(options, { namespace: unchecked, signal: unchecked });

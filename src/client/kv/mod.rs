@@ -376,9 +376,9 @@ impl Namespaces {
         pages::all(async |page| Ok(self.matching(pattern, page).await?.0)).await
     }
 
-    /// Deletes all values of all namespaces at one revision. The namespaces remain.
+    /// Deletes all values of all namespaces except `etcd` at one revision. The namespaces remain.
     pub async fn clear_all(&self) -> Result<Written> {
-        self.client().write(v1::StorageClearRequest { attempt: None, namespace: None }).await
+        self.client().write(v1::StorageClearAllRequest { attempt: None }).await
     }
 
     /// How much is stored in all namespaces.

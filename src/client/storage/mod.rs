@@ -221,8 +221,8 @@ pub trait Storage: Send + Sync + 'static {
     /// Errors: `NotFound` if the value did not exist then; `InvalidArgument` if the namespace no longer keeps that version.
     async fn restore(&self, key: &str, as_of_revision: u64, options: RestoreOptions) -> Result<Saved>;
 
-    /// Deletes all values of one namespace or of all, including older versions, and returns the revision of the change. The
-    /// namespaces remain. It is not an error if the namespace does not exist.
+    /// Deletes all values of one namespace, or of all except `etcd`, including older versions, and returns the revision of the
+    /// change. The namespaces remain. It is not an error if the namespace does not exist.
     ///
     /// Errors: `Refused` if there are too many namespaces for one transaction.
     async fn clear(&self, options: ClearOptions) -> Result<u64>;

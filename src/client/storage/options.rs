@@ -373,7 +373,7 @@ pub struct BeginTransactionOptions {
 /// The options of [`clear`](super::Storage::clear).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClearOptions {
-    /// The namespace to clear; `None` for all.
+    /// The namespace to clear; `None` for all except `etcd`, which holds the keys of etcd's clients.
     pub namespace: Option<String>,
 }
 

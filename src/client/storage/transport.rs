@@ -259,7 +259,11 @@ impl<T: Transport> Storage for T {
     }
 
     async fn clear(&self, options: ClearOptions) -> Result<u64> {
-        Ok(self.call(None, v1::StorageClearRequest { attempt: None, namespace: options.namespace }).await?.revision)
+        let response = match options.namespace {
+            None => self.call(None, v1::StorageClearAllRequest { attempt: None }).await?,
+            namespace => self.call(None, v1::StorageClearRequest { attempt: None, namespace }).await?,
+        };
+        Ok(response.revision)
     }
 
     async fn get_status(&self) -> Result<StorageStatus> {

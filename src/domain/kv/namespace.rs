@@ -406,13 +406,34 @@ pub fn delete(view: &View, name: &str, recursive: bool) -> Result<Write> {
     Ok(Write::guarded(guards, operations))
 }
 
-/// Deletes the content of a namespace, or of all namespaces, by replacing their scopes with new ones. `None` if there is nothing
-/// to clear. Errors: `InvalidArgument`; `Refused` if there are too many namespaces for one transaction.
-pub fn clear(view: &View, name: Option<&str>) -> Result<Option<Write>> {
+/// Deletes the content of a namespace. `None` if there is no such namespace. Errors: `InvalidArgument`.
+pub fn clear(view: &View, name: &str) -> Result<Option<Write>> {
+    replace_scopes(view, Namespace::find(view, name)?.into_iter().collect())
+}
+
+/// Deletes the content of all namespaces but that of etcd's API, whose clients are other programs than the caller. `None` if there
+/// is nothing to clear. Errors: `Refused` if there are too many namespaces for one transaction.
+pub fn clear_all(view: &View) -> Result<Option<Write>> {
+    let mut namespaces = Vec::new();
+    // Each namespace takes at least five operations, so a list that this limit cuts short is refused.
+    for (key, record) in view.records(SCOPE, &[], None, MAX_CLEAR_OPERATIONS / 4)? {
+        let name = key_text(&key);
+        if name != ETCD_NAMESPACE {
+            namespaces.push(decode(view, &name, record)?);
+        }
+    }
+    replace_scopes(view, namespaces)
+}
+
+/// Empties namespaces by replacing their scopes with new ones.
+fn replace_scopes(view: &View, namespaces: Vec<Namespace>) -> Result<Option<Write>> {
+    if namespaces.is_empty() {
+        return Ok(None);
+    }
     let mut scopes = Scopes::read(view)?;
     let mut guards = vec![scopes.guard()];
     let mut operations = Vec::new();
-    let mut clear = |mut namespace: Namespace| {
+    for mut namespace in namespaces {
         guards.push(namespace.guard());
         let old_history = History::of(view, namespace.values())?;
         guards.push(history::guard(view, namespace.values())?);
@@ -433,38 +454,11 @@ pub fn clear(view: &View, name: Option<&str>) -> Result<Option<Write>> {
             operations.extend(index.create(&namespace.name, &mut scopes, true)?);
         }
         operations.push(namespace.put());
-        Ok::<_, Error>(operations.len())
-    };
-    match name {
-        Some(name) => {
-            let Some(namespace) = Namespace::find(view, name)? else { return Ok(None) };
-            clear(namespace)?;
-        }
-        None => {
-            let mut start = Vec::new();
-            let mut has_namespaces = false;
-            loop {
-                let records = view.records(SCOPE, &start, None, READ_BATCH)?;
-                let ended = records.len() < READ_BATCH;
-                for (key, record) in records {
-                    start = successor(&key.user_bytes());
-                    has_namespaces = true;
-                    let operation_count = clear(decode(view, &key_text(&key), record)?)?;
-                    if operation_count > MAX_CLEAR_OPERATIONS {
-                        let text = format!(
-                            "there are too many namespaces to clear at once: it would take more than {MAX_CLEAR_OPERATIONS} \
-                             operations, the limit for one transaction; clear them one by one"
-                        );
-                        return Err(Error::Refused(text));
-                    }
-                }
-                if ended {
-                    break;
-                }
-            }
-            if !has_namespaces {
-                return Ok(None);
-            }
+        if operations.len() > MAX_CLEAR_OPERATIONS {
+            return Err(Error::Refused(format!(
+                "there are too many namespaces to clear at once: it would take more than {MAX_CLEAR_OPERATIONS} \
+                 operations, the limit for one transaction; clear them one by one"
+            )));
         }
     }
     operations.push(scopes.operation());

@@ -688,7 +688,9 @@ pub async fn all_namespaces_are_cleared_at_once(storage: &Through) {
     for number in 0..100 {
         storage.kv(format!("many-{number}")).set(Set::new("k", json("1"))).await.unwrap();
     }
+    storage.kv("etcd").set(Set::new("k", json("1"))).await.unwrap();
     namespaces.clear_all().await.unwrap();
     let status = namespaces.status().await.unwrap();
-    assert_eq!((status.entries, status.namespaces, status.capacity), (0, before + 100, None));
+    assert_eq!((status.entries, status.namespaces, status.capacity), (1, before + 101, None));
+    assert!(storage.kv("etcd").has("k").await.unwrap(), "etcd's keys are cleared only by name");
 }

@@ -189,6 +189,7 @@ function writeTargets(request: Message): WriteTarget[] {
   if (isMessage(request, v1.StorageIncrementRequestSchema)) return at(request.namespace, [request.key]);
   if (isMessage(request, v1.StorageRestoreRequestSchema)) return at(request.namespace, [request.key]);
   if (isMessage(request, v1.StorageClearRequestSchema)) return [{ namespace: request.namespace }];
+  if (isMessage(request, v1.StorageClearAllRequestSchema)) return [{ namespace: undefined }];
   if (isMessage(request, v1.DeleteNamespaceRequestSchema)) return [{ namespace: request.name }];
   return [];
 }

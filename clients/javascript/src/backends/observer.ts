@@ -11,11 +11,12 @@ import {
   type WatchResponse,
   type WatchValues,
 } from '../generated/meshstore/v1/watch_pb.js';
+import { ETCD_NAMESPACE } from './layered/table.js';
 
 /** The maximum number of undelivered writes before the watch fails. */
 const MAX_BACKLOG = 10_000;
 
-/** What a write may change. Without `key`, it clears the namespace; without `namespace`, all namespaces. */
+/** What a write may change. Without `key`, it clears the namespace; without `namespace`, all except `etcd`. */
 export interface WriteTarget {
   namespace: string | undefined;
   key?: string;
@@ -45,8 +46,9 @@ export class Observer {
   }
 
   /** Whether the watch is running, and a write to this target concerns it. */
-  covers({ namespace = this.namespace, key }: WriteTarget): boolean {
-    return this.#state === 'running' && namespace === this.namespace && (key === undefined || this.selects(key));
+  covers({ namespace, key }: WriteTarget): boolean {
+    const isInNamespace = namespace === undefined ? this.namespace !== ETCD_NAMESPACE : namespace === this.namespace;
+    return this.#state === 'running' && isInNamespace && (key === undefined || this.selects(key));
   }
 
   start(revision: bigint, content: StorageEntry[]): void {

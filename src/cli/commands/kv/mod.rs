@@ -310,7 +310,7 @@ pub(crate) enum Command {
         /// Namespace
         #[arg(long, short, required_unless_present = "all_namespaces")]
         namespace: Option<String>,
-        /// Clear all namespaces
+        /// Clear all namespaces except etcd
         #[arg(long, conflicts_with = "namespace")]
         all_namespaces: bool,
     },

@@ -43,8 +43,7 @@ impl OnNamespace for v1::SwapNamespacesRequest {
 
 impl OnNamespace for v1::StorageClearRequest {
     fn is_on_etcd(&self) -> bool {
-        // Without a name it clears all namespaces.
-        self.namespace.as_ref().is_none_or(|name| name == NAMESPACE)
+        self.namespace.as_deref() == Some(NAMESPACE)
     }
 }
 
@@ -95,6 +94,7 @@ audited! {
             "etcd-range", |request| key(&request.key), |response| response.versions.len(), if on_etcd;
     }
     others {
+        clear_all(StorageClearAllRequest) -> WriteResponse;
         create_index(CreateIndexRequest) -> WriteResponse;
         drop_index(DropIndexRequest) -> WriteResponse;
         list_indexes(ListIndexesRequest) -> ListIndexesResponse;

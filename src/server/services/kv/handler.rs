@@ -7,7 +7,7 @@
 use std::mem;
 
 use meshstore_api::{
-    Result, limits,
+    Error, Result, limits,
     model::{
         Principal, ReadMode, ReadStamp,
         kv::{Deletion, KeyFilter},
@@ -319,8 +319,16 @@ impl<H: TransactionHost> StorageService for Handler<'_, H> {
 
     async fn clear(self, request: v1::StorageClearRequest) -> Result<v1::WriteResponse> {
         let v1::StorageClearRequest { attempt, namespace } = request;
+        let rule = "is required; to clear all namespaces, call ClearAll, or upgrade the client";
+        let namespace = namespace.ok_or_else(|| Error::invalid("namespace", "", rule))?;
         let target = self.call.enter(self.store).await?;
-        let revision = operations::clear(&target, self.call.caller(attempt)?, namespace.as_deref()).await?;
+        let revision = operations::clear(&target, self.call.caller(attempt)?, &namespace).await?;
+        Ok(v1::WriteResponse { revision, leader_id: self.store.id() })
+    }
+
+    async fn clear_all(self, request: v1::StorageClearAllRequest) -> Result<v1::WriteResponse> {
+        let target = self.call.enter(self.store).await?;
+        let revision = operations::clear_all(&target, self.call.caller(request.attempt)?).await?;
         Ok(v1::WriteResponse { revision, leader_id: self.store.id() })
     }
 

@@ -179,10 +179,15 @@ pub async fn drop_index<C: Core>(core: &C, caller: Caller, namespace: &str, name
     Ok(change(core, caller, DependsOn::View, decide).await?.revision)
 }
 
-/// Deletes all values of a namespace, or of all namespaces. Returns the revision. Errors: those of [`namespace::clear`] and of a
-/// write.
-pub async fn clear<C: Core>(core: &C, caller: Caller, name: Option<&str>) -> Result<u64> {
+/// Deletes all values of a namespace. Returns the revision. Errors: those of [`namespace::clear`] and of a write.
+pub async fn clear<C: Core>(core: &C, caller: Caller, name: &str) -> Result<u64> {
     let decide = |view: &View| Ok(Decision { write: namespace::clear(view, name)?, found: () });
+    Ok(change(core, caller, DependsOn::View, decide).await?.revision)
+}
+
+/// Clears all namespaces but etcd's. Returns the revision. Errors: those of [`namespace::clear_all`] and of a write.
+pub async fn clear_all<C: Core>(core: &C, caller: Caller) -> Result<u64> {
+    let decide = |view: &View| Ok(Decision { write: namespace::clear_all(view)?, found: () });
     Ok(change(core, caller, DependsOn::View, decide).await?.revision)
 }
 

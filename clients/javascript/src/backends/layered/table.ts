@@ -16,6 +16,8 @@ import { chunks, scan } from './records/view.js';
 const { keyOf, MARK } = layout;
 
 export const DEFAULT_NAMESPACE = 'default';
+/** Holds the keys of etcd's clients in a cluster. Every backend spares it when all namespaces are cleared. */
+export const ETCD_NAMESPACE = 'etcd';
 
 /** Larger values have their content in a record of its own, which a write need neither read nor copy to the undo log. */
 const INLINE_BYTES = 8_192n;

@@ -442,7 +442,7 @@ fn indexes_are_checked_dropped_and_emptied() {
     assert!(indexes.iter().all(|index| !index.ready && index.built == 0 && index.name != "i3"));
     kv.build();
     assert!(index::list(&kv.0.view(9), NAMESPACE).unwrap().iter().all(|index| index.ready && index.built == 3));
-    kv.0.put(super::super::namespace::clear(&kv.0.view(9), Some(NAMESPACE)).unwrap().unwrap());
+    kv.0.put(super::super::namespace::clear(&kv.0.view(9), NAMESPACE).unwrap().unwrap());
     assert!(index::list(&kv.0.view(9), NAMESPACE).unwrap().iter().all(|index| index.ready && index.built == 0));
     assert_eq!(kv.pages(&Query { filter: Filter::field("n", Operator::Eq, "1"), ..Query::default() }).0, [""; 0]);
     kv.set("k", Value::Json("{\"n\":1}".into()));

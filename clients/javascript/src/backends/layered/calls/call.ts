@@ -56,7 +56,7 @@ export function callOf(method: DescMethodUnary, request: Fields, bounds: Bounds)
 
   const isWrite = name in writes;
   const isDeletion = name === 'delete' || name === 'deleteMany';
-  const leavesGarbage = name === 'clear' || name === 'deleteNamespace';
+  const leavesGarbage = name === 'clear' || name === 'clearAll' || name === 'deleteNamespace';
   const isBlind = sets?.every((set) => set.overwrite !== false && !demands(set.condition)) ?? false;
   const isPlainDeletion = isDeletion && !(request.conditions ?? [request.condition]).some(demands);
   return {

@@ -13,7 +13,7 @@ import {
   refused,
 } from '../../../errors.js';
 import * as v1 from '../../../generated/meshstore/v1/storage_pb.js';
-import { DEFAULT_NAMESPACE, nextVersion, type CallContext, type Table } from '../table.js';
+import { DEFAULT_NAMESPACE, ETCD_NAMESPACE, nextVersion, type CallContext, type Table } from '../table.js';
 import type { Handlers } from './handlers.js';
 import { addNumbers, parseNumber } from './numbers.js';
 import { requireValue } from './reads.js';
@@ -128,8 +128,14 @@ export const writes: Handlers = {
   },
 
   async clear(tables, { namespace }) {
-    for (const table of await tables.tables(namespace === undefined ? undefined : [namespace])) {
-      if (table.exists) table.clear();
+    const table = await tables.table(expected(namespace));
+    if (table.exists) table.clear();
+    return {};
+  },
+
+  async clearAll(tables) {
+    for (const table of await tables.tables()) {
+      if (table.exists && table.info.name !== ETCD_NAMESPACE) table.clear();
     }
     return {};
   },

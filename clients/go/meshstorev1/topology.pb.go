@@ -2232,8 +2232,8 @@ type TopologySpec struct {
 	Mesh *MeshFields `protobuf:"bytes,1,opt,name=mesh,proto3" json:"mesh,omitempty"`
 	// Regions that are created or changed. All other regions stay.
 	Regions []*RegionFields `protobuf:"bytes,2,rep,name=regions,proto3" json:"regions,omitempty"`
-	// All nodes of the mesh. Other nodes of the mesh are removed, unless `ApplyRequest.keep_nodes` is set: an empty list removes
-	// all.
+	// All nodes of the mesh. Other nodes of the mesh are removed, unless `ApplyRequest.keep_nodes` is set. INVALID_ARGUMENT if an
+	// empty list would remove all.
 	Nodes []*NodeSpec `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	// All routes of the mesh. Other routes are removed, unless `ApplyRequest.keep_routes` is set: an empty list removes all.
 	Routes []*RouteSpec `protobuf:"bytes,4,rep,name=routes,proto3" json:"routes,omitempty"`
@@ -2731,7 +2731,7 @@ type RollbackRequest struct {
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	Note    *Note    `protobuf:"bytes,2,opt,name=note,proto3" json:"note,omitempty"`
-	// The revision to restore. INVALID_ARGUMENT if it does not exist yet.
+	// The revision to restore. INVALID_ARGUMENT if it is 0, or does not exist yet.
 	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	// Changes nothing, and only returns what would change.
 	DryRun bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`

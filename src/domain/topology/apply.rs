@@ -45,9 +45,14 @@ pub fn apply(draft: &mut Draft<'_>, ids: &mut dyn Ids, spec: Spec, keep: KeepExi
     // Removed nodes are deleted first, so that their names become free.
     let names: BTreeSet<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
     for node in draft.nodes_of(&mesh_id)? {
-        if !keep.nodes && !names.contains(node.name.as_str()) {
-            draft.delete_node(&node)?;
+        if keep.nodes || names.contains(node.name.as_str()) {
+            continue;
         }
+        if names.is_empty() {
+            let rule = "must not be empty, which would remove every node: list or keep the nodes, or delete the mesh";
+            return Err(Error::invalid("nodes", "", rule));
+        }
+        draft.delete_node(&node)?;
     }
     for (index, node) in nodes.into_iter().enumerate() {
         let locate = |error| locate_error("nodes", Some(index), error);

@@ -251,6 +251,9 @@ impl handlers::Topology for Topology {
 
     async fn rollback(self: Arc<Self>, request: Request<v1::RollbackRequest>) -> RpcResult<v1::ApplyResponse> {
         let (call, v1::RollbackRequest { attempt, note, revision: to, dry_run }) = Call::open(request).await?;
+        if to == 0 {
+            return Err(Error::invalid("revision", "0", "is required: revision 0 would delete every mesh").into());
+        }
         let change = self.begin_change(call, attempt, note).await?;
         let leader_id = self.node.id();
         if dry_run {

@@ -1720,7 +1720,7 @@ type ValueTimeToLive struct {
 	unknownFields protoimpl.UnknownFields
 
 	Key string `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	// The milliseconds until the value expires, at least 1. 0: it has no time to live.
+	// The milliseconds until the value expires, or until its lease does unless it is renewed; at least 1. 0: it never expires.
 	RemainingMs uint64 `protobuf:"varint,2,opt,name=remaining_ms,json=remainingMs,proto3" json:"remaining_ms,omitempty"`
 }
 

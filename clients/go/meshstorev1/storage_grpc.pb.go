@@ -74,8 +74,9 @@ type StorageClient interface {
 	// Lists the stored versions of a value, newest first: the current one, and older ones if the namespace keeps them. NOT_FOUND if
 	// there is none at all.
 	History(ctx context.Context, in *StorageHistoryRequest, opts ...grpc.CallOption) (*StorageHistoryResponse, error)
-	// Restores a value and its attributes as they were at a revision, as a new version. NOT_FOUND if there was no value then.
-	// INVALID_ARGUMENT if that version is no longer kept.
+	// Restores a value and its attributes as they were at a revision, as a new version with the same lease or time of expiry.
+	// NOT_FOUND if there was no value then. INVALID_ARGUMENT if that version is no longer kept. FAILED_PRECONDITION if its lease or
+	// its time to live has ended.
 	Restore(ctx context.Context, in *StorageRestoreRequest, opts ...grpc.CallOption) (*StorageSetResponse, error)
 	// Deletes all values of a namespace immediately, with their older versions. The namespace stays, with its settings and indexes.
 	// Succeeds even if there is no such namespace.
@@ -474,8 +475,9 @@ type StorageServer interface {
 	// Lists the stored versions of a value, newest first: the current one, and older ones if the namespace keeps them. NOT_FOUND if
 	// there is none at all.
 	History(context.Context, *StorageHistoryRequest) (*StorageHistoryResponse, error)
-	// Restores a value and its attributes as they were at a revision, as a new version. NOT_FOUND if there was no value then.
-	// INVALID_ARGUMENT if that version is no longer kept.
+	// Restores a value and its attributes as they were at a revision, as a new version with the same lease or time of expiry.
+	// NOT_FOUND if there was no value then. INVALID_ARGUMENT if that version is no longer kept. FAILED_PRECONDITION if its lease or
+	// its time to live has ended.
 	Restore(context.Context, *StorageRestoreRequest) (*StorageSetResponse, error)
 	// Deletes all values of a namespace immediately, with their older versions. The namespace stays, with its settings and indexes.
 	// Succeeds even if there is no such namespace.

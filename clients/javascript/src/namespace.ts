@@ -98,7 +98,7 @@ export class Namespace<T = unknown> {
     });
   }
 
-  /** The milliseconds until a value expires: `null` if it has no time to live, and `undefined` if there is no value. */
+  /** The milliseconds until a value or its lease expires: `null` if it never does, and `undefined` if there is no value. */
   async timeToLive(key: string, options: t.Abortable = {}): Promise<number | null | undefined> {
     const request = { namespace: this.name, keys: [text(key, 'key')] };
     const [found] = (await this.#scope.until(options).call(method.getTimeToLive, request)).values;
@@ -267,7 +267,7 @@ export class Namespace<T = unknown> {
     return versions;
   }
 
-  /** Restores a value and its metadata to their state at a revision, as a new write. */
+  /** Restores a value as it was at a revision, with its metadata, lease and expiry, as a new write. */
   restore(key: string, revision: bigint, options: t.ConditionOptions = {}): Promise<t.Saved> {
     return this.#scope.write(async () => {
       const { scope, ...checked } = this.#scope.forCall(options, { condition });

@@ -30,8 +30,10 @@ test('a store goes to a cluster and back exactly, and what stays behind is named
   await middle.collection('orders').declare();
   await middle.namespace().set('online', true, { lease: await middle.lease(240_000) });
   const report = await copyStore(middle, last);
-  expect(report.omitted.map(({ kind }) => kind)).toEqual(['collection', 'lease', 'history']);
-  expect(report.differences).toEqual([{ namespace: 'default', key: 'online', kind: 'missing' }]);
+  expect(report.omitted.map(({ kind }) => kind)).toEqual(['collection', 'history']);
+  expect(report.differences).toEqual([]);
+  expect(await last.namespace().timeToLive('online')).toBeLessThanOrEqual(240_000);
+  await last.namespace().delete('online');
   expect((await compareStores(first, last)).equal).toBe(true);
   const copied = last.namespace('people', { raw: true });
   expect(await copied.getEntry('ada', { includeMetadata: true })).toMatchObject({ value: exact, metadata: exact });

@@ -120,7 +120,7 @@ impl Kv {
         self.storage.increment(key, &by, IncrementOptions { ttl, ..self.name().into() }).await?.parse()
     }
 
-    /// The remaining time to live of a value; `None` if it does not exist, or does not expire.
+    /// The remaining time to live of a value or its lease; `None` if it does not exist, or does not expire.
     pub async fn time_to_live(&self, key: &str) -> Result<Option<Duration>> {
         Ok(self.storage.time_to_live(vec![key.into()], self.name().into()).await?.remove(key))
     }
@@ -262,9 +262,10 @@ impl Kv {
         self.storage.history(key, self.name().into()).await
     }
 
-    /// Restores a value and its attributes as they were at a revision.
+    /// Restores a value and its attributes as they were at a revision, with the same lease or time of expiry.
     ///
-    /// Errors: `NotFound` if the value did not exist then; `InvalidArgument` if the namespace no longer keeps that version.
+    /// Errors: `NotFound` if the value did not exist then; `InvalidArgument` if the namespace no longer keeps that version;
+    /// `Refused` if its lease or time to live has ended.
     pub async fn restore(&self, key: &str, revision: u64) -> Result<Saved> {
         self.restore_version(key, revision, None).await
     }

@@ -54,6 +54,11 @@ pub trait Storage: Send + Sync + 'static {
     /// What this backend supports. A call that it does not support fails with an error that says so, and changes nothing.
     fn properties(&self) -> Properties;
 
+    /// This store, with every value that is written attached to a lease; `None` if the backend has no leases.
+    fn with_lease(&self, _lease: u64) -> Option<Box<dyn Storage>> {
+        None
+    }
+
     /// Reads a value. With `include_metadata` also its attributes, and with `as_of_revision` as it was at that revision.
     ///
     /// Errors: `NotFound` if the value does not exist; `InvalidArgument` if the namespace no longer keeps that
@@ -97,7 +102,7 @@ pub trait Storage: Send + Sync + 'static {
         self.set_many(entries.into_iter().map(|entry| entry.write).collect(), options).await
     }
 
-    /// The remaining time to live of up to 1,000 values, for those that expire.
+    /// The remaining time to live of up to 1,000 values or their leases, for those that expire.
     async fn time_to_live(
         &self,
         _keys: Vec<String>,
@@ -216,9 +221,10 @@ pub trait Storage: Send + Sync + 'static {
     /// Errors: `NotFound` if the value does not exist.
     async fn history(&self, key: &str, options: HistoryOptions) -> Result<Vec<Version>>;
 
-    /// Restores a value and its attributes as they were at a revision.
+    /// Restores a value and its attributes as they were at a revision, with the same lease or time of expiry.
     ///
-    /// Errors: `NotFound` if the value did not exist then; `InvalidArgument` if the namespace no longer keeps that version.
+    /// Errors: `NotFound` if the value did not exist then; `InvalidArgument` if the namespace no longer keeps that version;
+    /// `Refused` if its lease or time to live has ended.
     async fn restore(&self, key: &str, as_of_revision: u64, options: RestoreOptions) -> Result<Saved>;
 
     /// Deletes all values of one namespace, or of all except `etcd`, including older versions, and returns the revision of the

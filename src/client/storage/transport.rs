@@ -31,6 +31,11 @@ pub trait Transport: Send + Sync + 'static {
         None
     }
 
+    /// This transport with another [`lease`](Self::lease); `None` if the store has no leases.
+    fn attached_to(&self, _lease: u64) -> Option<Box<dyn Storage>> {
+        None
+    }
+
     /// Makes a call, in the given transaction if there is one. A write that fails in a transaction is remembered for the commit.
     ///
     /// The transport chooses the read mode and the session: a request sets only `read.revision` and `read.keep`.
@@ -63,6 +68,10 @@ impl<T: Transport> Storage for T {
             supports_metadata: true,
             is_durable: self.is_durable(),
         }
+    }
+
+    fn with_lease(&self, lease: u64) -> Option<Box<dyn Storage>> {
+        self.attached_to(lease)
     }
 
     async fn get(&self, key: &str, options: GetOptions) -> Result<Entry> {

@@ -3,7 +3,7 @@
 //! It lists a page of keys, and then reads their values at the revision of the list. How many values fit into one response is
 //! found by trying: a part that is too large is halved, and after each success the next part is twice as large.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, time::Duration};
 
 use meshstore_api::{Error, Result, limits};
 
@@ -11,6 +11,15 @@ use super::{Entry, Expiring, GetManyOptions, ListOptions, Page, SetEntry, Storag
 
 /// The number of values in the first part.
 const FIRST_PART_LEN: usize = 128;
+
+/// What recreates a value elsewhere.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ValueCopy {
+    /// The time to live of a leased value is the time that its lease had left.
+    pub(super) entry: Expiring<SetEntry>,
+    /// The lease to which the original is attached.
+    pub(super) lease: Option<u64>,
+}
 
 /// An iteration over the values of a namespace.
 pub(super) struct Walk<'a> {
@@ -99,21 +108,25 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Like [`next`](Self::next), but returns the writes that recreate these values elsewhere.
-    pub(super) async fn next_writes(&mut self) -> Result<Option<Vec<Expiring<SetEntry>>>> {
+    /// Like [`next`](Self::next), but returns copies of the values.
+    pub(super) async fn next_copies(&mut self) -> Result<Option<Vec<ValueCopy>>> {
         let Some(entries) = self.next().await? else { return Ok(None) };
         let options = TimeToLiveOptions { revision: Some(self.revision), ..self.list.namespace.as_str().into() };
         let keys = entries.iter().map(|entry| entry.key.clone()).collect();
         let mut remaining = self.storage.time_to_live(keys, options).await?;
-        let write = |Entry { key, value, metadata }| {
+        let copy = |Entry { key, value, metadata }| {
+            // A lease of etcd's API may last longer than a time to live can.
+            let ttl = remaining.remove(&key).map(|ttl| ttl.min(Duration::from_millis(limits::TTL_MAX_MS)));
+            if metadata.lease.is_some() && ttl.is_none() {
+                let reason = "the node does not report when its lease ends; upgrade the nodes";
+                return Err(Error::Refused(format!("a copy of the key {key:?} would never expire: {reason}")));
+            }
             // Revision 0 means that the attributes were never set.
             let attributes = metadata.attributes.filter(|_| metadata.attributes_revision > 0);
-            Expiring {
-                ttl: remaining.remove(&key),
-                write: SetEntry { metadata: attributes, ..SetEntry::new(key, value) },
-            }
+            let write = SetEntry { metadata: attributes, ..SetEntry::new(key, value) };
+            Ok(ValueCopy { entry: Expiring { write, ttl }, lease: metadata.lease })
         };
-        Ok(Some(entries.into_iter().map(write).collect()))
+        entries.into_iter().map(copy).collect::<Result<_>>().map(Some)
     }
 
     async fn list_next_page(&mut self) -> Result<()> {

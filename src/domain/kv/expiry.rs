@@ -7,7 +7,7 @@ use meshstore_api::{
 use meshstore_core::View;
 
 use super::{check_key, namespace::Namespace};
-use crate::check;
+use crate::{check, lease};
 
 /// When a value expires.
 pub(super) enum Expiry {
@@ -34,8 +34,8 @@ pub(super) fn check_ttl(ttl_ms: u64) -> Result<u64> {
     check::check_range("ttl_ms", ttl_ms, 1..=limits::TTL_MAX_MS).map(|()| ttl_ms)
 }
 
-/// The keys that exist, each with the milliseconds until it expires; 0 if it never does. `now_ms` is the current log
-/// time. Errors: `InvalidArgument`.
+/// The keys that exist, each with the milliseconds until it or its lease expires; 0 if it never does. `now_ms` is the current
+/// log time. Errors: `InvalidArgument`.
 pub fn remaining(view: &View, namespace: &str, keys: Vec<String>, now_ms: u64) -> Result<Vec<(String, u64)>> {
     check::check_count("keys", keys.len(), limits::KEYS)?;
     keys.iter().try_for_each(|key| check_key(key))?;
@@ -43,9 +43,12 @@ pub fn remaining(view: &View, namespace: &str, keys: Vec<String>, now_ms: u64) -
     let mut found = Vec::new();
     for name in keys {
         let key = namespace.value_key(&name);
-        let Some(record) = view.record_without_entries(&key)? else { continue };
+        let Some(record) = view.record(&key)? else { continue };
         let remaining_ms = match Expiry::of(view, &key, &record)? {
-            Expiry::Never => 0,
+            Expiry::Never => match lease::of_record(&record) {
+                Some(id) => lease::find(view, id, now_ms)?.map_or(1, |lease| lease.remaining_ms.max(1)),
+                None => 0,
+            },
             Expiry::At(ms) => ms.saturating_sub(now_ms).max(1),
             Expiry::AfterCommit(ms) => ms,
         };

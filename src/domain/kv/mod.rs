@@ -20,6 +20,7 @@ pub mod namespace;
 pub mod query;
 pub mod raw;
 pub mod read;
+pub mod restore;
 pub mod swap;
 pub(super) mod watch;
 pub mod write;

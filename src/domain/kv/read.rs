@@ -32,6 +32,17 @@ use crate::{
 ///
 /// Errors: `InvalidArgument`, also if the history does not reach back to the revision; `NotFound`.
 pub fn get_entry(view: &View, namespace: &str, key: &str, attributes: bool, as_of: Option<u64>) -> Result<Entry> {
+    get_with_record(view, namespace, key, attributes, as_of).map(|(entry, _)| entry)
+}
+
+/// Like [`get_entry`], and also returns the value's record.
+pub(super) fn get_with_record(
+    view: &View,
+    namespace: &str,
+    key: &str,
+    attributes: bool,
+    as_of: Option<u64>,
+) -> Result<(Entry, Record)> {
     check_key(key)?;
     // Uncommitted writes of a transaction belong to no revision.
     let committed = as_of.map(|_| view.committed());
@@ -43,7 +54,7 @@ pub fn get_entry(view: &View, namespace: &str, key: &str, attributes: bool, as_o
         && History::of(view, namespace.values())?.is_some_and(|history| history.start.revision <= revision)
     {
         let past = Past::view(view.clone(), revision, |_| None);
-        match past.and_then(|past| get_entry(&past, namespace.name(), key, attributes, None)) {
+        match past.and_then(|past| get_with_record(&past, namespace.name(), key, attributes, None)) {
             Err(Error::ViewTooOld { .. }) => {}
             result => return result,
         }
@@ -56,14 +67,14 @@ pub fn get_entry(view: &View, namespace: &str, key: &str, attributes: bool, as_o
     let record = record.ok_or_else(not_found)?;
     let entry = decode(view, key.into(), &record)?;
     if !attributes {
-        return Ok(entry);
+        return Ok((entry, record));
     }
     let attributes_key = namespace.attributes_key(key);
     let attributes = match as_of {
         Some(revision) => attributes_as_of(view, namespace, &attributes_key, &record, revision)?,
         None => view.record(&attributes_key)?,
     };
-    with_attributes(view, entry, attributes.as_ref())
+    Ok((with_attributes(view, entry, attributes.as_ref())?, record))
 }
 
 /// The attributes that a value had at a revision. Attributes are deleted with their value. So older ones under the same key,

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     check_key, check_value, decode_attributes, display_name, encode, expiry, holds, index, missing,
     namespace::{Creation, Namespace, for_writing},
-    read, unchanged,
+    unchanged,
 };
 use crate::{Write, check, json, lease::Attachments};
 
@@ -168,7 +168,12 @@ fn prepare_set(view: &View, principal: &str, namespace: &Namespace, set: Expirin
     Ok(prepared)
 }
 
-fn check_condition(namespace: &str, name: &str, condition: Option<Condition>, record: Option<&Record>) -> Result<()> {
+pub(super) fn check_condition(
+    namespace: &str,
+    name: &str,
+    condition: Option<Condition>,
+    record: Option<&Record>,
+) -> Result<()> {
     match condition {
         Some(condition) if !holds(condition, record) => {
             let found = record.map_or("does not exist".into(), |record| {
@@ -181,17 +186,17 @@ fn check_condition(namespace: &str, name: &str, condition: Option<Condition>, re
 }
 
 /// A prepared write of attributes.
-struct PreparedAttributes {
+pub(super) struct PreparedAttributes {
     /// Whether the value has attributes already.
-    had_attributes: bool,
+    pub(super) had_attributes: bool,
     bytes: usize,
     /// A guard that fails if the attributes have changed since they were read.
-    guard: Compare,
-    operation: Operation,
+    pub(super) guard: Compare,
+    pub(super) operation: Operation,
 }
 
 /// Prepares a write of attributes; with `merge` they are merged with the existing ones.
-fn prepare_attributes(
+pub(super) fn prepare_attributes(
     view: &View,
     namespace: &Namespace,
     name: &str,
@@ -415,34 +420,4 @@ pub fn update_attributes(
     let PreparedAttributes { guard, operation, .. } =
         prepare_attributes(view, namespace, name, key, attributes, merge)?;
     Ok(Write::guarded(vec![namespace.guard(), exists, guard], vec![operation]))
-}
-
-/// Restores a value and its attributes to an earlier revision. Errors: `InvalidArgument`, also if that revision is no longer
-/// stored; `NotFound` if there was no value then; `ConditionFailed`.
-pub fn restore_version(
-    view: &View,
-    principal: &str,
-    namespace: &str,
-    name: &str,
-    revision: u64,
-    condition: Option<Condition>,
-) -> Result<Write> {
-    let entry = read::get_entry(view, namespace, name, true, Some(revision))?;
-    let namespace = Namespace::find(view, namespace)?.ok_or_else(|| missing(namespace, name))?;
-    let key = namespace.value_key(name);
-    let mut guards = vec![namespace.guard()];
-    if condition.is_some() {
-        let record = view.record(&key)?;
-        check_condition(namespace.name(), name, condition, record.as_ref())?;
-        guards.push(unchanged(&key, record.as_ref()));
-    }
-    let entries = index::entries(&namespace, &entry.value);
-    let put = Operation::Put { key: key.clone(), put: Put { entries, ..Put::value(encode(entry.value, principal)) } };
-    let attributes = entry.metadata.attributes.unwrap_or_else(|| "{}".into());
-    let PreparedAttributes { had_attributes, guard, operation, .. } =
-        prepare_attributes(view, &namespace, name, key, &attributes, false)?;
-    let needs_attributes = had_attributes || entry.metadata.attributes_revision > 0;
-    let operations = [put].into_iter().chain(needs_attributes.then_some(operation)).collect();
-    guards.push(guard);
-    Ok(Write::guarded(guards, operations).if_full(namespace.full()))
 }

@@ -35,11 +35,11 @@ export interface CopyOptions extends CompareOptions {
 /**
  * Something that the source has, and that was not copied.
  *
- * That is an unsupported index, previous versions, leased values, or a collection that you can read. Mailboxes and other cluster
- * data are neither copied nor listed.
+ * That is an unsupported index, previous versions, or a collection that you can read. Mailboxes and other cluster data are
+ * neither copied nor listed.
  */
 export interface Omission {
-  kind: 'index' | 'history' | 'lease' | 'collection';
+  kind: 'index' | 'history' | 'collection';
   /** Absent for a collection. */
   namespace?: string;
   /** A human-readable description of what was omitted and why. */
@@ -55,8 +55,8 @@ export interface CopyReport extends StoreComparison {
 }
 
 /**
- * Copies namespaces with their settings and indexes, and values with their metadata and remaining time to live. Then compares the
- * stores.
+ * Copies namespaces with their settings and indexes, and values with their metadata and remaining time to live, which for a leased
+ * value is that of its lease. Then compares the stores.
  *
  * Throws `Refused` and changes nothing if one of the namespaces has values in the target, unless `overwrite` is set. The copy is
  * not atomic: after a failure, repeat it with `overwrite`.
@@ -103,7 +103,7 @@ class Copier {
     // Lift the limits while copying and set them last, since a namespace may hold more than its limits allow.
     if (present) await this.#target.call(method.modifyNamespace, { name, maxEntries: 0n, maxBytes: 0n });
     else await this.#target.call(method.createNamespace, { name });
-    await this.#copyValues(name);
+    for await (const values of readValues(this.#source, name)) await this.#write(name, values);
     const history = this.#historySetting(original);
     await this.#target.call(method.modifyNamespace, { name, metadataJson, maxEntries, maxBytes, history });
     await this.#copyIndexes(original, present);
@@ -129,19 +129,6 @@ class Copier {
       } else if (!present?.indexes.some((index) => index.name === name)) {
         await this.#target.call(method.createIndex, { namespace, name, fields });
       }
-    }
-  }
-
-  async #copyValues(namespace: string): Promise<void> {
-    let leased = 0;
-    for await (const values of readValues(this.#source, namespace)) {
-      const lasting = values.filter(({ hasLease }) => !hasLease);
-      leased += values.length - lasting.length;
-      await this.#write(namespace, lasting);
-    }
-    if (leased > 0) {
-      const message = `the values with a lease in ${namespace} (${leased}): nothing would end them in the target`;
-      this.omitted.push({ kind: 'lease', namespace, message });
     }
   }
 

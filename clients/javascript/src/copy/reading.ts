@@ -1,6 +1,6 @@
 // Reads a store for copies and comparisons. Values stay as they are stored: nothing is parsed.
 
-import { expected, invalid, InvalidArgument, unlessMissing } from '../errors.js';
+import { expected, invalid, InvalidArgument, refused, unlessMissing } from '../errors.js';
 import {
   Storage as Service,
   type NamespaceInfo,
@@ -23,7 +23,6 @@ export interface Value {
   metadataJson: string;
   /** Relative to `performance.now()`; `Infinity` without a time to live. */
   expiresAtMs: number;
-  hasLease: boolean;
 }
 
 export function scopeOf(storage: Storage, argument: string, signal: AbortSignal | undefined): Scope {
@@ -98,6 +97,9 @@ async function valuesOf(store: Scope, namespace: string, entries: StorageEntry[]
     const expiresAtMs = expiries.get(key);
     if (expiresAtMs === undefined) return [];
     const { attributesJson: metadataJson = '{}', lease } = expected(metadata);
-    return [{ key, content: expected(value), metadataJson, expiresAtMs, hasLease: lease !== undefined }];
+    if (lease !== undefined && expiresAtMs === Infinity) {
+      throw refused(`the node does not report when the lease of ${key} ends; upgrade the nodes`);
+    }
+    return [{ key, content: expected(value), metadataJson, expiresAtMs }];
   });
 }

@@ -30,9 +30,9 @@ const MAX_ATTEMPTS: u32 = 3;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
-            The file has one JSON object per line for each value with its attributes, all as of one revision. The \
-            first line names that revision, the last one the number of values. Older versions, times and version \
-            numbers are not exported. The file gets its name only when it is complete.\n\n\
+            The file has one JSON object per line for each value with its attributes, lease and remaining time to \
+            live, all as of one revision. The first line names that revision, the last one the number of values. Older \
+            versions, times and version numbers are not exported. The file gets its name only when it is complete.\n\n\
             Examples:\n  \
             meshstore kv export users users.jsonl\n  \
             meshstore kv export users | jq -r '.key // empty'")]
@@ -50,6 +50,8 @@ pub(crate) struct Export {
             {\"key\": \"logo\", \"bytes\": \"iVBORw0KGgo=\"}\n\n\
             The whole file is checked before anything is written, and errors name the line. Then the values are \
             written in batches. After an interruption, run the import again with --if-exists skip or overwrite.\n\n\
+            A leased value is attached to its lease again. If that has ended, is full or is not yours, the value \
+            expires after the time that the lease had left.\n\n\
             Examples:\n  \
             meshstore kv import users users.jsonl\n  \
             meshstore kv import users users.jsonl --if-exists skip\n  \

@@ -291,7 +291,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         target: NamespaceArg,
     },
-    /// Restore a value and its attributes as they were at a revision
+    /// Restore a value as it was at a revision, with its attributes, lease and expiry
     #[command(after_help = "Example:\n  meshstore kv restore user:1 --as-of 1042 -n users")]
     Restore {
         /// Key of the value

@@ -14,7 +14,7 @@ pub struct Exported {
     pub values: u64,
 }
 
-/// Writes all values of a namespace with their attributes, at one revision.
+/// Writes all values of a namespace with their attributes, leases and times to live, at one revision.
 ///
 /// Errors: `NotFound` if the namespace does not exist; `ViewTooOld` if the revision could not be kept readable until the end,
 /// in which case the export can be repeated; those of `sink`. An incomplete file lacks the last line, so it cannot be imported
@@ -29,7 +29,7 @@ pub async fn export(
     let revision = walk.revision();
     let mut current = Progress { done: 0, of: storage.count(CountOptions::from(namespace)).await? };
     writeln!(sink, "{}", line::head(namespace, revision))?;
-    while let Some(entries) = walk.next_writes().await? {
+    while let Some(entries) = walk.next_copies().await? {
         for entry in &entries {
             writeln!(sink, "{}", line::value(entry))?;
         }

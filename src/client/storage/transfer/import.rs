@@ -1,7 +1,7 @@
 //! Imports a file into a namespace, and copies one namespace to another.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     io::{BufRead, BufReader, Seek, SeekFrom},
 };
 
@@ -19,7 +19,10 @@ use super::{
     Failure, OnProgress, Progress,
     line::{self, ParsedLine},
 };
-use crate::storage::{CountOptions, Expiring, SetEntry, SetManyOptions, SetResult, Storage, walk::Walk};
+use crate::storage::{
+    CountOptions, Expiring, SetEntry, SetManyOptions, SetResult, Storage,
+    walk::{ValueCopy, Walk},
+};
 
 /// The maximum number of values in a batch.
 const BATCH_VALUES: usize = 512;
@@ -100,7 +103,7 @@ pub async fn copy_namespace(
     let total = from.count(CountOptions::from(from_namespace)).await?;
     let mut writer = Writer::new(to, to_namespace, if_exists, total);
     let mut number = 0;
-    while let Some(entries) = walk.next_writes().await? {
+    while let Some(entries) = walk.next_copies().await? {
         for entry in entries {
             number += 1;
             writer.add(number, entry).await?;
@@ -145,7 +148,7 @@ fn check(source: &mut impl BufRead) -> Result<u64, Failure> {
                 return Err(invalid(number, &problem));
             }
             ParsedLine::End(_) => ended = true,
-            ParsedLine::Value(Expiring { write: entry, .. }) if is_export => {
+            ParsedLine::Value(ValueCopy { entry: Expiring { write: entry, .. }, .. }) if is_export => {
                 if previous_key.as_ref().is_some_and(|previous_key| *previous_key >= entry.key) {
                     let problem = "the keys of an export must be in ascending order, and this one is not; to import a \
                                 file that you have edited, remove its first and last line";
@@ -154,7 +157,7 @@ fn check(source: &mut impl BufRead) -> Result<u64, Failure> {
                 previous_key = Some(entry.key);
                 values += 1;
             }
-            ParsedLine::Value(Expiring { write: entry, .. }) => {
+            ParsedLine::Value(ValueCopy { entry: Expiring { write: entry, .. }, .. }) => {
                 if let Some(first) = seen.insert(entry.key, number) {
                     return Err(invalid(number, &format!("this key is also in line {first}")));
                 }
@@ -188,7 +191,7 @@ struct Writer<'a> {
     namespace: &'a str,
     if_exists: IfExists,
     /// The values that are not written yet, each with its line number.
-    batch: Vec<(u64, Expiring<SetEntry>)>,
+    batch: Vec<(u64, ValueCopy)>,
     bytes: usize,
     imported: Imported,
     progress: Progress,
@@ -200,10 +203,10 @@ impl<'a> Writer<'a> {
         Self { storage, namespace, if_exists, batch: vec![], bytes: 0, imported: Imported::default(), progress }
     }
 
-    async fn add(&mut self, number: u64, entry: Expiring<SetEntry>) -> Result<(), Failure> {
-        let SetEntry { key, value, metadata, .. } = &entry.write;
+    async fn add(&mut self, number: u64, copy: ValueCopy) -> Result<(), Failure> {
+        let SetEntry { key, value, metadata, .. } = &copy.entry.write;
         self.bytes += key.len() + value.len() + metadata.as_ref().map_or(0, String::len);
-        self.batch.push((number, entry));
+        self.batch.push((number, copy));
         if self.batch.len() >= BATCH_VALUES || self.bytes >= BATCH_BYTES { self.write().await } else { Ok(()) }
     }
 
@@ -213,29 +216,64 @@ impl<'a> Writer<'a> {
         Ok(self.imported)
     }
 
+    /// Writes the batch. A leased value is attached to its lease if the target allows that. Otherwise its time to live ends it.
     async fn write(&mut self) -> Result<(), Failure> {
-        if self.batch.is_empty() {
-            return Ok(());
-        }
         self.bytes = 0;
-        let (numbers, entries): (Vec<_>, Vec<_>) = std::mem::take(&mut self.batch).into_iter().unzip();
-        let lines: HashMap<String, u64> = entries.iter().map(|entry| entry.write.key.clone()).zip(numbers).collect();
+        let mut lines = HashMap::new();
+        let mut unleased = Vec::new();
+        let mut by_lease: BTreeMap<u64, Vec<Expiring<SetEntry>>> = BTreeMap::new();
+        for (number, ValueCopy { entry, lease }) in std::mem::take(&mut self.batch) {
+            lines.insert(entry.write.key.clone(), number);
+            match lease.filter(|_| entry.write.value.len() <= limits::LEASED_VALUE_BYTES) {
+                Some(lease) => by_lease.entry(lease).or_default().push(entry),
+                None => unleased.push(entry),
+            }
+        }
+        for (lease, entries) in by_lease {
+            match self.attach(lease, &entries).await.map_err(|error| self.batch_failure(error, &lines))? {
+                Some(results) => self.count(results, &lines)?,
+                None => unleased.extend(entries),
+            }
+        }
+        if !unleased.is_empty() {
+            let results = self.set(self.storage, unleased).await.map_err(|error| self.batch_failure(error, &lines))?;
+            self.count(results, &lines)?;
+        }
+        self.progress.done += lines.len() as u64;
+        Ok(())
+    }
+
+    /// Writes values with a lease. `None` if nothing was written, because the target has no such lease, or it belongs to somebody
+    /// else, or it is full.
+    async fn attach(&self, lease: u64, entries: &[Expiring<SetEntry>]) -> Result<Option<Vec<SetResult>>, Error> {
+        let Some(storage) = self.storage.with_lease(lease) else { return Ok(None) };
+        let entries = entries.iter().map(|entry| Expiring::never(entry.write.clone())).collect();
+        match self.set(storage.as_ref(), entries).await {
+            Err(Error::NotFound { .. } | Error::PermissionDenied(_) | Error::Refused(_)) => Ok(None),
+            results => results.map(Some),
+        }
+    }
+
+    async fn set(&self, storage: &dyn Storage, entries: Vec<Expiring<SetEntry>>) -> Result<Vec<SetResult>, Error> {
         let options = SetManyOptions {
             namespace: self.namespace.into(),
             metadata: None,
             overwrite: self.if_exists == IfExists::Overwrite,
-            // With `per_key`, each result says whether its value was written or already existed. With `Fail`, a batch is
-            // written completely or not at all.
+            // With `per_key`, each result says whether its value was written or already existed. With `Fail`, the values are
+            // written all or none.
             per_key: self.if_exists != IfExists::Fail,
             transaction: None,
         };
-        let written = self.storage.set_expiring(entries.clone(), options.clone()).await;
-        let mut results = written.map_err(|error| self.batch_failure(error, &lines))?;
+        let results = storage.set_expiring(entries.clone(), options.clone()).await?;
         if results.iter().any(|result| result.error == SetResult::LOST) {
-            // The batch was executed, but its results were lost. Writing it again has the same effect, and returns them.
-            let retried = self.storage.set_expiring(entries, options).await;
-            results = retried.map_err(|error| self.batch_failure(error, &lines))?;
+            // The call was executed, but its results were lost. Repeating it has the same effect, and returns them.
+            return storage.set_expiring(entries, options).await;
         }
+        Ok(results)
+    }
+
+    /// Counts the values that were written or skipped. Errors: the first value that was refused.
+    fn count(&mut self, results: Vec<SetResult>, lines: &HashMap<String, u64>) -> Result<(), Failure> {
         let mut first_failure = None;
         for result in results {
             match &result.error {
@@ -246,11 +284,7 @@ impl<'a> Writer<'a> {
                 error => first_failure = first_failure.or(Some((result.key.clone(), error.clone()))),
             }
         }
-        if let Some((key, error)) = first_failure {
-            return Err(self.value_failure(key, error, &lines));
-        }
-        self.progress.done += lines.len() as u64;
-        Ok(())
+        first_failure.map_or(Ok(()), |(key, error)| Err(self.value_failure(key, error, lines)))
     }
 
     /// Converts the error of a whole batch. If it names one of the values, the failure names it, too.

@@ -10,7 +10,7 @@ use meshstore_api::{
 use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 use serde_json::value::RawValue;
 
-use super::super::{Expiring, SetEntry, Value};
+use super::super::{Expiring, SetEntry, Value, walk::ValueCopy};
 
 /// The version of the format that is written, and the latest that can be read.
 const FORMAT: u32 = 1;
@@ -45,6 +45,7 @@ struct Line<'a> {
     metadata: Option<&'a RawValue>,
     metadata_json: Option<String>,
     ttl_ms: Option<u64>,
+    lease: Option<u64>,
 }
 
 /// Deserializes a member that is present, even if it is `null`.
@@ -55,7 +56,7 @@ fn present<'de: 'a, 'a, D: Deserializer<'de>>(deserializer: D) -> Result<Option<
 /// The kinds of lines.
 pub(super) enum ParsedLine {
     Head,
-    Value(Expiring<SetEntry>),
+    Value(ValueCopy),
     End(End),
 }
 
@@ -70,7 +71,8 @@ pub(super) fn end(values: u64) -> String {
 }
 
 /// Writes the line of a value.
-pub(super) fn value(Expiring { write: entry, ttl }: &Expiring<SetEntry>) -> String {
+pub(super) fn value(copy: &ValueCopy) -> String {
+    let Expiring { write: entry, ttl } = &copy.entry;
     let mut line = format!("{{\"key\":{}", to_json(&entry.key));
     match &entry.value {
         Value::Json(json) => push_member(&mut line, "value", "json", json),
@@ -81,6 +83,9 @@ pub(super) fn value(Expiring { write: entry, ttl }: &Expiring<SetEntry>) -> Stri
     }
     if let Some(ttl) = ttl {
         line.push_str(&format!(",\"ttl_ms\":{}", ttl.as_millis()));
+    }
+    if let Some(lease) = copy.lease {
+        line.push_str(&format!(",\"lease\":{lease}"));
     }
     line.push('}');
     line
@@ -136,7 +141,7 @@ pub(super) fn parse(line: &str) -> Result<ParsedLine, ParseError> {
     if starts_with("\"end\"") {
         return serde_json::from_str(line).map(ParsedLine::End).map_err(parse_error);
     }
-    let Line { key, value, json, bytes, metadata, metadata_json, ttl_ms } =
+    let Line { key, value, json, bytes, metadata, metadata_json, ttl_ms, lease } =
         serde_json::from_str(line).map_err(parse_error)?;
     let value = match (value, json, bytes) {
         (Some(value), None, None) => Value::Json(value.get().to_owned()),
@@ -158,8 +163,11 @@ pub(super) fn parse(line: &str) -> Result<ParsedLine, ParseError> {
     if ttl_ms.is_some_and(|ttl_ms| !(1..=limits::TTL_MAX_MS).contains(&ttl_ms)) {
         return Err(format!("ttl_ms must be from 1 to {}", limits::TTL_MAX_MS).into());
     }
+    if lease.is_some_and(|lease| lease == 0 || ttl_ms.is_none()) {
+        return Err("lease must be the id of a lease, and needs ttl_ms, which applies if that lease has ended".into());
+    }
     let write = SetEntry { metadata, ..SetEntry::new(key, value) };
-    Ok(ParsedLine::Value(Expiring { write, ttl: ttl_ms.map(Duration::from_millis) }))
+    Ok(ParsedLine::Value(ValueCopy { entry: Expiring { write, ttl: ttl_ms.map(Duration::from_millis) }, lease }))
 }
 
 fn valid_json(member: &str, json: String) -> Result<String, String> {
@@ -191,8 +199,9 @@ fn check(key: &str, value: &Value, metadata: Option<&str>) -> Result<(), String>
 mod tests {
     use super::*;
 
-    fn entry(value: Value, attributes: Option<&str>) -> Expiring<SetEntry> {
-        Expiring::never(SetEntry { metadata: attributes.map(str::to_owned), ..SetEntry::new("k\"\n", value) })
+    fn entry(value: Value, attributes: Option<&str>) -> ValueCopy {
+        let write = SetEntry { metadata: attributes.map(str::to_owned), ..SetEntry::new("k\"\n", value) };
+        ValueCopy { entry: Expiring::never(write), lease: None }
     }
 
     #[test]
@@ -237,6 +246,8 @@ mod tests {
             ("{\"key\":\"a\",\"value\":1,\"metadata\":[]}", "JSON object"),
             ("{\"key\":\"a\",\"value\":1,\"metadata\":{},\"metadata_json\":\"{}\"}", "used together"),
             ("{\"meshstore_export\":2,\"namespace\":\"a\",\"revision\":1}", "newer"),
+            ("{\"key\":\"a\",\"value\":1,\"lease\":7}", "needs ttl_ms"),
+            ("{\"key\":\"a\",\"value\":1,\"lease\":0,\"ttl_ms\":5}", "id of a lease"),
             (long.as_str(), "at most 1024 bytes"),
         ] {
             match parse(line) {

@@ -23,7 +23,7 @@ use meshstore_api::{
     },
 };
 use meshstore_core::View;
-use meshstore_domain::kv::{counter::Increment, expiry, index, namespace, query, read};
+use meshstore_domain::kv::{counter::Increment, expiry, index, namespace, query, read, restore::Restore};
 use meshstore_node::Node;
 use meshstore_platform::executor::{Executor, Threads};
 use tokio::time::Instant;
@@ -313,7 +313,9 @@ impl<H: TransactionHost> StorageService for Handler<'_, H> {
         let v1::StorageRestoreRequest { attempt, namespace, key, as_of_revision, condition: only_if } = request;
         let target = self.call.enter(self.store).await?;
         let caller = self.call.caller(attempt)?;
-        let saved = operations::restore(&target, caller, &namespace, &key, as_of_revision, condition(only_if)?).await?;
+        let restore =
+            Restore { namespace: &namespace, key: &key, revision: as_of_revision, condition: condition(only_if)? };
+        let saved = operations::restore(&target, caller, &restore, self.store.log_time_ms()).await?;
         Ok(v1::StorageSetResponse { revision: saved.revision, leader_id: self.store.id(), version: saved.version })
     }
 

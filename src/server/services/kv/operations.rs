@@ -9,7 +9,7 @@ use meshstore_api::{
             DeleteResult, Deletion, Expiring, Namespace, NamespaceChange, NamespaceSettings, Saved, Set, SetResult,
             StorageStatus, Version,
         },
-        mesh::{Condition, Page, PageRequest},
+        mesh::{Page, PageRequest},
         query::SortField,
     },
 };
@@ -18,7 +18,9 @@ use meshstore_domain::{
     Write,
     kv::{
         counter::{self, Increment},
-        index, namespace, read, swap,
+        index, namespace, read,
+        restore::{self, Restore},
+        swap,
         write::{self, Deletes, Sets},
     },
 };
@@ -106,20 +108,11 @@ pub async fn set_attributes<C: Core>(
     Ok(change(core, caller, DependsOn::View, decide).await?.revision)
 }
 
-/// Restores a value to what it was at an earlier revision. Returns the new revision and the value's version. Errors: those of
-/// [`write::restore_version`] and of a write.
-pub async fn restore<C: Core>(
-    core: &C,
-    caller: Caller,
-    namespace: &str,
-    key: &str,
-    as_of_revision: u64,
-    condition: Option<Condition>,
-) -> Result<Saved> {
+/// Restores a value to what it was at an earlier revision. `now_ms` is the current log time. Returns the new revision and the
+/// value's version. Errors: those of [`restore::restore`] and of a write.
+pub async fn restore<C: Core>(core: &C, caller: Caller, request: &Restore<'_>, now_ms: u64) -> Result<Saved> {
     let principal = caller.principal.clone();
-    let decide = |view: &View| {
-        write::restore_version(view, &principal, namespace, key, as_of_revision, condition).map(write_only)
-    };
+    let decide = |view: &View| restore::restore(view, &principal, request, now_ms).map(write_only);
     let done = change(core, caller, DependsOn::View, decide).await?;
     let version = match done.outcome {
         Some(Outcome::Applied { results, .. }) => match results.first() {

@@ -296,6 +296,8 @@ async fn documents(script: &mut Script) {
     assert_ne!(script.write("Broker/Update", jobs(upsert)).await["upsertedId"], "");
     script.write("Broker/DeleteDocuments", jobs(json!({"filterJson": "{\"n\":1}"}))).await;
     script.write("Broker/Replace", jobs(json!({"id": key(0), "documentJson": "{\"n\":1}"}))).await;
+    let copy = json!({"documentJson": "{\"_id\":\"copy\"}", "owner": "mail"});
+    script.write("Broker/ImportDocuments", jobs(json!({"documents": [copy]}))).await;
     script.write("Broker/GrantAccess", jobs(json!({"targetService": "mail", "permission": "PERMISSION_READ"}))).await;
     script.write("Broker/RevokeAccess", jobs(json!({"targetService": "mail"}))).await;
     script.write("Insight/SetDocumentRetention", jobs(json!({"retention": {"afterMs": 86_400_000}}))).await;

@@ -124,6 +124,8 @@ async fn call_broker(channel: &Channel, token: Option<&str>, path: &'static str)
         "ShowCollection" => call_method!(ShowCollectionRequest { collection }),
         "ListCollections" => call_method!(ListCollectionsRequest { owner: "others".into() }),
         "ValidateCollection" => call_method!(ValidateCollectionRequest { collection }),
+        "ExportDocuments" => call_method!(ExportDocumentsRequest { collection }),
+        "ImportDocuments" => call_method!(ImportDocumentsRequest { collection }),
         "Insert" => call_method!(InsertRequest { collection, documents_json: vec![document_json] }),
         "GetDocument" => call_method!(GetDocumentRequest { collection, id }),
         "Find" => call_method!(FindRequest { collection }),

@@ -33,6 +33,13 @@ type BrokerClient interface {
 	ListCollections(ctx context.Context, in *ListCollectionsRequest, opts ...grpc.CallOption) (*ListCollectionsResponse, error)
 	// Finds documents that violate their collection's schema, one batch at a time. Requires permission to administer the collection.
 	ValidateCollection(ctx context.Context, in *ValidateCollectionRequest, opts ...grpc.CallOption) (*ValidateCollectionResponse, error)
+	// Reads documents with their owners and remaining times to live, in id order, one batch at a time. Each batch is at a revision
+	// of its own. Requires permission to administer the collection.
+	ExportDocuments(ctx context.Context, in *ExportDocumentsRequest, opts ...grpc.CallOption) (*ExportDocumentsResponse, error)
+	// Inserts exported documents unchanged, all or none. The schema's references apply, but not its rules and defaults, which the
+	// documents may predate. ALREADY_EXISTS for a duplicate id or unique value. FAILED_PRECONDITION during a migration of the
+	// collection. Requires permission to administer it.
+	ImportDocuments(ctx context.Context, in *ImportDocumentsRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Inserts documents at one revision: all or none, or with `each` those that can be inserted. Without `each`, ALREADY_EXISTS for a
 	// duplicate id or unique value. RESOURCE_EXHAUSTED if the collection is full or its owner's quota is exceeded; this applies to
 	// all document writes.
@@ -131,6 +138,24 @@ func (c *brokerClient) ListCollections(ctx context.Context, in *ListCollectionsR
 func (c *brokerClient) ValidateCollection(ctx context.Context, in *ValidateCollectionRequest, opts ...grpc.CallOption) (*ValidateCollectionResponse, error) {
 	out := new(ValidateCollectionResponse)
 	err := c.cc.Invoke(ctx, "/meshstore.v1.Broker/ValidateCollection", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *brokerClient) ExportDocuments(ctx context.Context, in *ExportDocumentsRequest, opts ...grpc.CallOption) (*ExportDocumentsResponse, error) {
+	out := new(ExportDocumentsResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Broker/ExportDocuments", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *brokerClient) ImportDocuments(ctx context.Context, in *ImportDocumentsRequest, opts ...grpc.CallOption) (*WriteResponse, error) {
+	out := new(WriteResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Broker/ImportDocuments", in, out, opts...)
 	if err != nil {
 		return nil, err
 	}
@@ -301,6 +326,13 @@ type BrokerServer interface {
 	ListCollections(context.Context, *ListCollectionsRequest) (*ListCollectionsResponse, error)
 	// Finds documents that violate their collection's schema, one batch at a time. Requires permission to administer the collection.
 	ValidateCollection(context.Context, *ValidateCollectionRequest) (*ValidateCollectionResponse, error)
+	// Reads documents with their owners and remaining times to live, in id order, one batch at a time. Each batch is at a revision
+	// of its own. Requires permission to administer the collection.
+	ExportDocuments(context.Context, *ExportDocumentsRequest) (*ExportDocumentsResponse, error)
+	// Inserts exported documents unchanged, all or none. The schema's references apply, but not its rules and defaults, which the
+	// documents may predate. ALREADY_EXISTS for a duplicate id or unique value. FAILED_PRECONDITION during a migration of the
+	// collection. Requires permission to administer it.
+	ImportDocuments(context.Context, *ImportDocumentsRequest) (*WriteResponse, error)
 	// Inserts documents at one revision: all or none, or with `each` those that can be inserted. Without `each`, ALREADY_EXISTS for a
 	// duplicate id or unique value. RESOURCE_EXHAUSTED if the collection is full or its owner's quota is exceeded; this applies to
 	// all document writes.
@@ -365,6 +397,12 @@ func (UnimplementedBrokerServer) ListCollections(context.Context, *ListCollectio
 }
 func (UnimplementedBrokerServer) ValidateCollection(context.Context, *ValidateCollectionRequest) (*ValidateCollectionResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method ValidateCollection not implemented")
+}
+func (UnimplementedBrokerServer) ExportDocuments(context.Context, *ExportDocumentsRequest) (*ExportDocumentsResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method ExportDocuments not implemented")
+}
+func (UnimplementedBrokerServer) ImportDocuments(context.Context, *ImportDocumentsRequest) (*WriteResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method ImportDocuments not implemented")
 }
 func (UnimplementedBrokerServer) Insert(context.Context, *InsertRequest) (*InsertResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Insert not implemented")
@@ -531,6 +569,42 @@ func _Broker_ValidateCollection_Handler(srv interface{}, ctx context.Context, de
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(BrokerServer).ValidateCollection(ctx, req.(*ValidateCollectionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Broker_ExportDocuments_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ExportDocumentsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(BrokerServer).ExportDocuments(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Broker/ExportDocuments",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(BrokerServer).ExportDocuments(ctx, req.(*ExportDocumentsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Broker_ImportDocuments_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ImportDocumentsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(BrokerServer).ImportDocuments(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Broker/ImportDocuments",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(BrokerServer).ImportDocuments(ctx, req.(*ImportDocumentsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -850,6 +924,14 @@ var _Broker_serviceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ValidateCollection",
 			Handler:    _Broker_ValidateCollection_Handler,
+		},
+		{
+			MethodName: "ExportDocuments",
+			Handler:    _Broker_ExportDocuments_Handler,
+		},
+		{
+			MethodName: "ImportDocuments",
+			Handler:    _Broker_ImportDocuments_Handler,
 		},
 		{
 			MethodName: "Insert",

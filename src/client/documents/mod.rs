@@ -8,6 +8,7 @@ mod aggregate;
 pub mod batches;
 pub(crate) mod broker;
 pub(crate) mod cache;
+mod copy;
 pub(crate) mod data_client;
 pub(crate) mod find;
 pub(crate) mod migrations;

@@ -36,6 +36,8 @@ broker! {
     show_collection(ShowCollectionRequest) -> ShowCollectionResponse;
     list_collections(ListCollectionsRequest) -> ListCollectionsResponse;
     validate_collection(ValidateCollectionRequest) -> ValidateCollectionResponse;
+    export_documents(ExportDocumentsRequest) -> ExportDocumentsResponse;
+    import_documents(ImportDocumentsRequest) -> WriteResponse;
     insert(InsertRequest) -> InsertResponse;
     get_document(GetDocumentRequest) -> GetDocumentResponse;
     find(FindRequest) -> FindResponse;

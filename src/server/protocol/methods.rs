@@ -85,6 +85,7 @@ mod tests {
             ["Audit/List", "Audit/Verify", "Broker/ValidateCollection", "Cluster/Backup", "Insight/ShowQueries"]
                 .into_iter()
                 .chain(["Insight/ListArchives", "Insight/ReadArchive", "Cluster/Examine", "Erasure/ShowErasure"])
+                .chain(["Broker/ExportDocuments"])
                 // This changes only the files of the node that is called.
                 .chain(["Cluster/RotateKey"]);
         // Only the leader can serve this.

@@ -115,10 +115,7 @@ async fn a_collection_is_extracted_under_another_name() {
     let differs = json(&[&command[..], &["--diff"]].concat());
     assert_eq!(differs["added"], json!({ "count": 3, "first": ["0007", "0407", "0807"] }), "{differs}");
     let (code, out, error) = run(&[&command[..], &["--to", "shop.before"]].concat());
-    assert!(
-        code == 0 && out.contains("copied 1201 from") && out.contains("the copies belong to shop"),
-        "{out} {error}"
-    );
+    assert!(code == 0 && out.contains("copied 1201 from"), "{out} {error}");
     let before = client.broker("shop").collection("before");
     assert_eq!(before.get("old").await.unwrap().json, r#"{"_id":"old","number":"seven"}"#);
     assert!(before.insert(&json!({ "number": "eight" })).await.is_err());

@@ -192,6 +192,17 @@ pub struct NewDocument {
     pub id: String,
 }
 
+/// A document with what protects and ends it, on its way to another collection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DocumentCopy {
+    /// A JSON object with `_id`.
+    pub json: String,
+    /// The service or principal that inserted the original.
+    pub owner: String,
+    /// The milliseconds until it expires; 0 if it never does.
+    pub ttl_ms: u64,
+}
+
 /// The result for one document of a batch insert.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inserted {

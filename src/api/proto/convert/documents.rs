@@ -6,8 +6,8 @@ use crate::{
     model::{
         document::{
             AccessRequest, AppliedManifest, Collection, CollectionIndex, CollectionSettings, Declaration,
-            DeclaredCollection, Document, DocumentQuery, FindAndUpdate, FoundDocuments, Grant, IndexSpec, IndexState,
-            Inserted, Modification, Permission, RequestState, RequestedAccess, TextIndex,
+            DeclaredCollection, Document, DocumentCopy, DocumentQuery, FindAndUpdate, FoundDocuments, Grant, IndexSpec,
+            IndexState, Inserted, Modification, Permission, RequestState, RequestedAccess, TextIndex,
         },
         mesh::Page,
         query::Explanation,
@@ -92,6 +92,7 @@ convert_struct!(Document <=> Document {
     id, json, created_at_ms, updated_at_ms, revision, version, owner, score_millionths,
 });
 
+convert_struct!(DocumentCopy <=> DocumentCopy { json = document_json, owner, ttl_ms });
 convert_struct!(Inserted <=> InsertResult { id, error });
 
 impl v1::FindRequest {

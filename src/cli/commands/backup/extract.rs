@@ -1,18 +1,12 @@
 //! `meshstore backup extract`: copies one namespace or collection from a backup into the cluster, or compares the two.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use indicatif::ProgressBar;
-use meshstore_api::{
-    Error, limits,
-    model::{
-        json::{parsed, written},
-        schema::{CollectionSchema, Level},
-    },
-};
+use meshstore_api::Error;
 use meshstore_client::{
-    Client, Declaration, Document, Documents, Index,
+    Client, Declaration, Documents, HistoryTarget, Index,
     storage::{
         Remote,
         transfer::{self, Difference, Keys},
@@ -23,7 +17,11 @@ use meshstore_platform::Environment;
 use serde_json::json;
 
 use super::{SourceArgs, with_private_dir};
-use crate::{failure::Failure, output::visible, session::Session};
+use crate::{
+    failure::Failure,
+    output::{shell_quote, visible},
+    session::Session,
+};
 
 #[derive(Args, Debug)]
 pub(crate) struct Extract {
@@ -69,39 +67,35 @@ impl Extract {
                 let live = Remote::new(session.reader()?);
                 print_difference(session, name, &transfer::compare_namespaces(&live, name, &from, name).await?)
             }
-            (Some(name), _, Some(to)) => {
-                let from = Remote::new(from);
-                let live = session.writer()?;
-                check_name_unused(live.namespaces().show(to).await.map(drop), to)?;
-                let info = from.client().namespaces().show(name).await?;
-                live.namespaces().create(to, &info.metadata.value, info.settings).await?;
-                for Index { name, fields, .. } in info.indexes {
-                    live.kv(to.as_str()).create_index(&name, fields).await?;
-                }
-                let bar = ProgressBar::new(0);
-                let mut progress = |done: transfer::Progress| {
-                    bar.set_length(done.of);
-                    bar.set_position(done.done);
-                };
-                let target = Remote::new(live);
-                let copied = transfer::copy_namespace(
-                    &from,
-                    name.as_str(),
-                    &target,
-                    to,
-                    transfer::IfExists::Fail,
-                    &mut progress,
-                )
-                .await;
-                let copied = copied.map_err(|error| Failure::Failed(error.to_string()))?;
-                bar.finish_and_clear();
-                print_copied(session, name, to, copied.written)
-            }
+            (Some(name), _, Some(to)) => copy_namespace(session, &from, name, to).await,
             (None, Some(name), None) => compare_collection(session, &from, name).await,
             (None, Some(name), Some(to)) => copy_collection(session, &from, name, to).await,
             (None, None, _) => Err(Failure::usage("pass --namespace or --collection")),
         }
     }
+}
+
+/// Copies the namespace `name` from the backup into the cluster, as the new namespace `to`.
+async fn copy_namespace(session: &Session, from: &Client, name: &str, to: &str) -> Result<(), Failure> {
+    let live = session.writer()?;
+    check_name_unused(live.namespaces().show(to).await.map(drop), to)?;
+    let info = from.namespaces().show(name).await?;
+    live.namespaces().create(to, &info.metadata.value, info.settings).await?;
+    for Index { name, fields, .. } in info.indexes {
+        live.kv(to).create_index(&name, fields).await?;
+    }
+    let bar = ProgressBar::new(0);
+    let mut progress = |done: transfer::Progress| {
+        bar.set_length(done.of);
+        bar.set_position(done.done);
+    };
+    let source = Remote::new(from.clone());
+    let target = Remote::new(live);
+    let copied = transfer::copy_namespace(&source, name, &target, to, transfer::IfExists::Fail, &mut progress).await;
+    let copied = copied.map_err(|error| Failure::Failed(error.to_string()))?;
+    bar.finish_and_clear();
+    keep_history(session, from, &HistoryTarget::Namespace(name.into()), &HistoryTarget::Namespace(to.into())).await?;
+    print_copied(session, name, to, copied.written)
 }
 
 /// Prints how the collection `name` in the backup differs from the one in the cluster.
@@ -120,83 +114,40 @@ async fn copy_collection(session: &Session, from: &Client, name: &str, to: &str)
     let live = collection(&session.writer()?, to)?;
     check_name_unused(live.show().await.map(drop), to)?;
     let info = source.show().await?;
-    let schema: CollectionSchema = parsed("schema", &info.schema)?;
     let declaration = Declaration {
         description: info.description,
         schema_hint: info.schema_hint,
-        schema: Some(schema_during_copy(&info.schema, &schema)?),
+        schema: Some(info.schema),
         settings: info.settings.into(),
         indexes: Some(info.indexes.into_iter().map(|index| index.spec).collect()),
         allow_removal: false,
     };
     live.declare(declaration).await?;
     let bar = ProgressBar::new(info.documents);
-    let copying = copy_documents(&live, &source, &schema.owner_field, |written| bar.set_position(written));
+    let copying = source.copy_to(&live, |written| bar.set_position(written));
     let written = copying.await.map_err(|error| {
-        let advice =
-            format!("the documents copied so far are in {to}: run `meshstore broker drop {to}` before you try again");
+        let command = format!("meshstore broker drop {}", shell_quote(to));
+        let advice = format!("the documents copied so far are in {to}: run `{command}` before you try again");
         Failure::Api(error).after(&advice)
     })?;
     bar.finish_and_clear();
-    live.declare(Declaration { schema: Some(info.schema), ..Declaration::default() }.allow_removal()).await?;
-    print_copied(session, name, to, written)?;
-    match schema.owner_field == OWNER && !session.out.json {
-        true => session.out.line(&format!("the copies belong to {}, which has inserted them", visible(owner(to)))),
-        false => Ok(()),
-    }
+    keep_history(session, from, &HistoryTarget::Collection(name.into()), &HistoryTarget::Collection(to.into())).await?;
+    print_copied(session, name, to, written)
 }
 
-/// The `ownerField` of collections whose documents belong to their creator.
-const OWNER: &str = "_owner";
-/// The prefix of principals that are persons.
-const PERSON: &str = "person/";
-
-/// The schema to use while documents are copied. Its rules are turned off, because some documents may be older than
-/// their schema and not fit it. References (foreign keys) must be enforced from the start, so a schema that has any is used
-/// unchanged.
-fn schema_during_copy(text: &str, schema: &CollectionSchema) -> Result<String, Failure> {
-    if text.is_empty() || schema.fields.values().any(|rules| !rules.references.is_empty()) {
-        return Ok(text.into());
-    }
-    Ok(written(&CollectionSchema { level: Level::Off, ..schema.clone() })?)
-}
-
-/// Copies all documents, and returns their number. `field` is the schema's owner field.
-async fn copy_documents(
-    live: &Documents,
-    source: &Documents,
-    field: &str,
-    progress: impl Fn(u64),
-) -> Result<u64, Error> {
-    let mut pages = Pages::new(source);
-    let mut written = 0;
-    while let Some(page) = pages.documents().await? {
-        written += page.len() as u64;
-        let ids_by_person = if field.is_empty() || field == OWNER { BTreeMap::new() } else { ids_by_person(&page) };
-        live.insert_texts(page.into_iter().map(|document| document.json).collect(), false).await?;
-        for (person, ids) in ids_by_person {
-            let filter = json!({ "_id": { "$in": ids }, field: person.trim_start_matches(PERSON) });
-            live.update(&filter, &json!({ "$set": { field: person } })).await?;
-        }
-        progress(written);
-    }
-    Ok(written)
-}
-
-/// Groups the IDs of person-owned documents by owner. A bare name in the owner field denotes a person only if that
-/// person inserted the document. The copies are inserted by someone else, so their field must be set to the full
-/// principal.
-fn ids_by_person(page: &[Document]) -> BTreeMap<String, Vec<String>> {
-    let mut found: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for Document { id, owner, .. } in page.iter().filter(|document| document.owner.starts_with(PERSON)) {
-        found.entry(owner.clone()).or_default().push(id.clone());
-    }
-    found
-}
-
-/// The service that owns a collection.
-fn owner(name: &str) -> &str {
-    name.split_once('.').map_or(name, |(owner, _)| owner)
+/// Begins a history of the copy if the original has one, with the same limits. A swap would otherwise leave the name without one.
+async fn keep_history(
+    session: &Session,
+    from: &Client,
+    original: &HistoryTarget,
+    copy: &HistoryTarget,
+) -> Result<(), Failure> {
+    let limits = match from.history(original).show().await {
+        Err(Error::NotFound { .. }) => return Ok(()),
+        status => status?.limits,
+    };
+    let kept = session.writer()?.history(copy).keep(limits).await;
+    kept.map(drop).map_err(|error| Failure::Api(error).after("the copy is complete, but keeps no history"))
 }
 
 /// Checks that nothing has this name yet. `info` is the result of looking the name up.
@@ -222,10 +173,8 @@ struct Pages<'a> {
     cursor: Option<String>,
 }
 
-/// How many documents are read and written at once.
+/// How many documents are read at once.
 const PAGE: u32 = 500;
-
-const _: () = assert!(PAGE as usize <= limits::CHANGES);
 
 impl<'a> Pages<'a> {
     fn new(collection: &'a Documents) -> Self {
@@ -233,15 +182,10 @@ impl<'a> Pages<'a> {
     }
 
     async fn next(&mut self) -> Result<Option<Vec<(String, String)>>, Error> {
-        let page = self.documents().await?;
-        Ok(page.map(|page| page.into_iter().map(|document| (document.id, document.json)).collect()))
-    }
-
-    async fn documents(&mut self) -> Result<Option<Vec<Document>>, Error> {
         let Some(cursor) = self.cursor.take() else { return Ok(None) };
         let page = self.collection.find(&json!({}))?.sort_by("_id").limit(PAGE).cursor(cursor).page().await?;
         self.cursor = Some(page.next_cursor).filter(|cursor| !cursor.is_empty());
-        Ok(Some(page.items))
+        Ok(Some(page.items.into_iter().map(|document| (document.id, document.json)).collect()))
     }
 }
 

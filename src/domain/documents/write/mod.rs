@@ -11,6 +11,7 @@
 
 mod batch;
 mod cascade_permissions;
+pub mod copy;
 mod delete;
 mod target;
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use meshstore_api::{
     Error, Result, limits,
     model::{
-        Key, Record,
+        Entry, Key, Record,
         document::Permission,
         duplicate::Duplicate,
         transaction::{Compare, Operation, Put},
@@ -140,9 +140,9 @@ impl Target {
     fn prepare(&self, id: &str, json: &str, before: Option<Existing<'_>>) -> Result<PreparedDocument> {
         check::check_size("document", json.len())?;
         json::check_depth("document", json)?;
-        let (owner, metadata) = match before {
-            Some(Existing { record, owner }) => (owner, record_metadata(record, owner)),
-            None => (self.owner.as_str(), Metadata { owner: &self.owner, ..Metadata::default() }),
+        let metadata = match before {
+            Some(Existing { record, owner }) => record_metadata(record, owner),
+            None => Metadata { owner: &self.owner, ..Metadata::default() },
         };
         let metadata = Metadata { datetimes: self.collection.datetimes(), ..metadata };
         let document = Document { id, text: json, metadata };
@@ -160,14 +160,21 @@ impl Target {
             .map_err(|violation| violation_error(collection.name(), violation, migration))?;
         let entries = migrating::entries(collection, &document, migrated.as_ref())?;
         let links = migrating::all_links(links, migrated);
-        let value = collection.encode(owner, json, 0);
-        let bytes = value.len() + id.len() + entries.iter().map(|entry| entry.key.len() + KEY_OVERHEAD).sum::<usize>();
+        Ok(self.encode(&document, entries, links, collection.ttl_ms()))
+    }
+
+    fn encode(
+        &self,
+        document: &Document<'_>,
+        entries: Vec<Entry>,
+        links: Vec<Link>,
+        ttl_ms: Option<u64>,
+    ) -> PreparedDocument {
+        let value = self.collection.encode(document.metadata.owner, document.text, 0);
+        let entry_bytes: usize = entries.iter().map(|entry| entry.key.len() + KEY_OVERHEAD).sum();
+        let bytes = value.len() + document.id.len() + entry_bytes;
         let references = links.iter().map(|link| link.reference.clone()).collect();
-        Ok(PreparedDocument {
-            put: Put { entries, references, ttl_ms: collection.ttl_ms(), ..Put::value(value) },
-            links,
-            bytes,
-        })
+        PreparedDocument { put: Put { entries, references, ttl_ms, ..Put::value(value) }, links, bytes }
     }
 
     /// Overwrites an existing document. Unique violations are left to the core, which checks for them after the
@@ -223,14 +230,42 @@ impl Target {
         text: &str,
     ) -> Result<String> {
         let (id, text) = self.new_document(explicit_id, generated_id, text)?;
-        let id = id.as_str();
-        let text = text.as_str();
+        self.check_unused(view, &id)?;
+        self.add(view, &id, self.prepare(&id, &text, None)?)?;
+        Ok(id)
+    }
+
+    /// Inserts a document of another collection as it is. It may be older than the schema, so only the references are
+    /// checked. Errors: as for [`insert`](Self::insert).
+    pub(super) fn insert_copy(
+        &mut self,
+        view: &View,
+        id: &str,
+        text: &str,
+        owner: &str,
+        ttl_ms: Option<u64>,
+    ) -> Result<()> {
+        self.check_unused(view, id)?;
+        let metadata = Metadata { owner, datetimes: self.collection.datetimes(), ..Metadata::default() };
+        let document = Document { id, text, metadata };
+        let entries = migrating::entries(&self.collection, &document, None)?;
+        self.add(view, id, self.encode(&document, entries, self.collection.links_of(text), ttl_ms))
+    }
+
+    /// Checks that a new document may have this id. Errors: `InvalidArgument`, `AlreadyExists`.
+    fn check_unused(&self, view: &View, id: &str) -> Result<()> {
         check_id(id)?;
         let key = self.collection.key(id);
         if self.written_keys.contains(&key) || view.record(&key)?.is_some() {
             return Err(Duplicate::id_error(self.collection.name(), id));
         }
-        let PreparedDocument { put, links, bytes } = self.prepare(id, text, None)?;
+        Ok(())
+    }
+
+    /// Adds a new document to the transaction, unless it violates a reference or a unique index.
+    fn add(&mut self, view: &View, id: &str, document: PreparedDocument) -> Result<()> {
+        let PreparedDocument { put, links, bytes } = document;
+        let key = self.collection.key(id);
         self.check_references(view, id, &links)?;
         let unique: Vec<(u32, Bytes)> =
             put.entries.iter().filter(|entry| entry.unique).map(|entry| (entry.scope, entry.key.clone())).collect();
@@ -249,7 +284,7 @@ impl Target {
         self.guards.push(Compare::written_at(key.clone(), 0));
         self.written_keys.insert(key.clone());
         self.operations.push(Operation::Put { key, put });
-        Ok(id.into())
+        Ok(())
     }
 
     /// Checks that the documents to which a document refers exist. If one is deleted before this is applied, the core refuses

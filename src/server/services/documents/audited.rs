@@ -38,6 +38,7 @@ audited! {
         swap_collections(SwapCollectionsRequest) -> WriteResponse:
             "swap", |request| subject!(request.collection, json!({ "with": request.other }));
         insert(InsertRequest) -> InsertResponse: "insert", |request| subject!(request.collection);
+        import_documents(ImportDocumentsRequest) -> WriteResponse: "insert", |request| subject!(request.collection);
         update(UpdateRequest) -> UpdateResponse: "update", |request| subject!(request.collection, filter_json);
         find_and_update(FindAndUpdateRequest) -> FindAndUpdateResponse:
             "find-and-update", |request| subject!(request.collection, filter_json);
@@ -63,6 +64,8 @@ audited! {
             "list-collections", |request| Subject::new(&request.service, "", &request.owner), |response| response.collections.len();
         validate_collection(ValidateCollectionRequest) -> ValidateCollectionResponse:
             "validate", |request| subject!(request.collection), |response| response.checked;
+        export_documents(ExportDocumentsRequest) -> ExportDocumentsResponse:
+            "find", |request| subject!(request.collection), |response| response.documents.len();
         get_document(GetDocumentRequest) -> GetDocumentResponse:
             "get", |request| subject!(request.collection, json!({ "_id": request.id })), |response| response.document.iter().len();
         find(FindRequest) -> FindResponse:

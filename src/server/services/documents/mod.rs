@@ -14,13 +14,13 @@ use std::sync::Arc;
 use meshstore_api::{
     Result,
     model::{
-        document::{Grant, Permission},
+        document::{DocumentCopy, Grant, Permission},
         mesh::PageRequest,
     },
-    proto::{ReadResponse, documents::permission, v1},
+    proto::{ReadResponse, documents::permission, query::fields, v1},
 };
 use meshstore_core::View;
-use meshstore_domain::documents::{access, access::requests, collection, manifest::Manifest, read};
+use meshstore_domain::documents::{access, access::requests, collection, manifest::Manifest, read, write::copy};
 use meshstore_node::Node;
 use tonic::Response;
 
@@ -98,6 +98,29 @@ impl handlers::Broker for Broker {
         let validate = move |view: &View| read::misfits(view, &actor, &collection, &behind);
         let (header, misfits) = call.scan(&self.node, &self.searches, options, validate).await?;
         Ok(Response::new(ReadResponse::with_header(header, misfits)))
+    }
+
+    async fn export_documents(
+        self: Arc<Self>,
+        request: Request<v1::ExportDocumentsRequest>,
+    ) -> RpcResult<v1::ExportDocumentsResponse> {
+        let (call, actor, request) = open(request).await?;
+        let v1::ExportDocumentsRequest { read: options, collection, after, .. } = request;
+        let now_ms = self.node.log_time_ms();
+        let export = move |view: &View| copy::export(view, &actor, &collection, &after, now_ms);
+        let (header, (copies, next)) = call.scan(&self.node, &self.searches, options, export).await?;
+        Ok(Response::new(v1::ExportDocumentsResponse { header: Some(header), documents: fields(copies), next }))
+    }
+
+    async fn import_documents(
+        self: Arc<Self>,
+        request: Request<v1::ImportDocumentsRequest>,
+    ) -> RpcResult<v1::WriteResponse> {
+        let (call, actor, request) = open(request).await?;
+        let v1::ImportDocumentsRequest { attempt, collection, documents, .. } = request;
+        let copies: Vec<DocumentCopy> = fields(documents);
+        let revision = operations::import(&*self.node, call.caller(attempt)?, &actor, &collection, &copies).await?;
+        Ok(Response::new(v1::WriteResponse { revision, leader_id: self.node.id() }))
     }
 
     async fn grant_access(self: Arc<Self>, request: Request<v1::GrantAccessRequest>) -> RpcResult<v1::WriteResponse> {

@@ -5,8 +5,8 @@ use meshstore_api::{
     model::{
         Principal, ReadMode, ReadStamp, ScopeId,
         document::{
-            AppliedManifest, Collection, Declaration, Document, FindAndUpdate, Inserted, Modification, Modified,
-            NewDocument,
+            AppliedManifest, Collection, Declaration, Document, DocumentCopy, FindAndUpdate, Inserted, Modification,
+            Modified, NewDocument,
         },
         policy::Quota,
     },
@@ -136,6 +136,21 @@ pub async fn insert<C: Core>(
         error => error,
     })?;
     Ok((done.revision, done.take_found()?.results()))
+}
+
+/// Inserts copies of documents. Returns the revision. Errors: those of [`write::copy::import`] and of a write.
+pub(super) async fn import<C: Core>(
+    core: &C,
+    caller: Caller,
+    actor: &Actor,
+    name: &str,
+    copies: &[DocumentCopy],
+) -> Result<u64> {
+    let decide = |view: &View| {
+        let write = write::copy::import(view, actor, name, copies)?;
+        Ok(Decision { write: within_quota(core, view, actor, name, write)?, found: () })
+    };
+    Ok(change(core, caller, DependsOn::View, decide).await?.revision)
 }
 
 /// How an update changes the documents that match.

@@ -219,7 +219,8 @@ fn is_in_session(name: &str) -> bool {
     name == LARGE_MESSAGE || mapping::method(&path(name)).unwrap().input().get_field_by_name("attempt").is_some()
 }
 
-async fn send(client: &Client, name: &str, request: &Value) -> Result<Value, Error> {
+/// Makes a call such as `Storage/Set`, with request and response in JSON.
+pub async fn send(client: &Client, name: &str, request: &Value) -> Result<Value, Error> {
     let method = mapping::method(&path(name)).unwrap();
     let request = mapping::to_protobuf(method.input(), request.to_string().as_bytes())?;
     let response = client.call_encoded(&path(name), request).await?;

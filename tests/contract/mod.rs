@@ -8,6 +8,8 @@ mod addresses;
 mod cases;
 mod conflict_privacy;
 mod consumers;
+mod copies;
+mod empty_requests;
 mod engines;
 mod etcd;
 mod harness;

@@ -43,7 +43,7 @@ pub fn remaining(view: &View, namespace: &str, keys: Vec<String>, now_ms: u64) -
     let mut found = Vec::new();
     for name in keys {
         let key = namespace.value_key(&name);
-        let Some(record) = view.record(&key)? else { continue };
+        let Some(record) = view.record_without_entries(&key)? else { continue };
         let remaining_ms = match Expiry::of(view, &key, &record)? {
             Expiry::Never => match lease::of_record(&record) {
                 Some(id) => lease::find(view, id, now_ms)?.map_or(1, |lease| lease.remaining_ms.max(1)),

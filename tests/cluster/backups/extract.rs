@@ -1,8 +1,10 @@
 //! Extracting a part of a backup into a running cluster.
 
-use std::{collections::BTreeMap, fs};
+use std::{collections::BTreeMap, fs, time::Duration};
 
-use meshstore::client::{Declaration, Event, IndexSpec, Keys, Set, SortField, Target, Value, Watch, Watched};
+use meshstore::client::{
+    Declaration, Event, HistoryLimits, IndexSpec, Keys, Permission, Set, SortField, Target, Value, Watch, Watched,
+};
 use meshstore_test_support::processes::{json, run, text, until};
 use serde_json::json;
 
@@ -122,4 +124,38 @@ async fn a_collection_is_extracted_under_another_name() {
     assert_eq!(before.show().await.unwrap().indexes.len(), 1);
     json(&["--endpoints", &endpoints, "broker", "swap", "shop.orders", "shop.before"]);
     assert_eq!((orders.count(&json!({})).await.unwrap(), before.count(&json!({})).await.unwrap()), (1_201, 1_198));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_extract_keeps_leases_owners_and_the_limits_of_the_history() {
+    let cluster = fixture::start(1, fixture::EAGER);
+    let client = cluster.client();
+    let home = tempfile::tempdir().unwrap();
+    let hour = Duration::from_secs(3_600);
+    let lease = client.leases().grant_only(hour, None).await.unwrap();
+    let set = |key: &str| Set::new(key, Value::Json("1".into()));
+    client.kv("live").set(set("leader").attached_to(lease)).await.unwrap();
+    client.kv("live").set_expiring(set("session"), hour).await.unwrap();
+    let notes = client.broker("shop").collection("notes");
+    notes.declare(Declaration::new()).await.unwrap();
+    notes.grant_access("mail", Permission::Write, "", None).await.unwrap();
+    client.broker("mail").collection("shop.notes").insert(&json!({ "_id": "a" })).await.unwrap();
+    let limits = HistoryLimits { max_bytes: 1 << 20, ..HistoryLimits::default() };
+    for target in ["namespace:live", "collection:shop.notes"] {
+        client.history(&target.parse().unwrap()).keep(limits).await.unwrap();
+    }
+    let endpoints = cluster.endpoints().join(",");
+    let file = home.path().join("backup");
+    json(&["--endpoints", &endpoints, "backup", "create", text(&file)]);
+
+    let extract = ["--endpoints", &endpoints, "backup", "extract", text(&file)];
+    json(&[&extract[..], &["--namespace", "live", "--to", "copy"]].concat());
+    json(&[&extract[..], &["--collection", "shop.notes", "--to", "shop.copy"]].concat());
+    client.leases().revoke(lease).await.unwrap();
+    assert_eq!(client.kv("copy").list_all("").await.unwrap(), ["session"]);
+    assert!(client.kv("copy").time_to_live("session").await.unwrap().is_some_and(|ttl| ttl < hour));
+    assert_eq!(client.broker("shop").collection("copy").get("a").await.unwrap().owner, "mail");
+    for target in ["namespace:copy", "collection:shop.copy"] {
+        assert_eq!(client.history(&target.parse().unwrap()).show().await.unwrap().limits, limits);
+    }
 }

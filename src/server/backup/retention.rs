@@ -16,12 +16,6 @@ pub struct Keep {
     pub monthly: usize,
 }
 
-impl Default for Keep {
-    fn default() -> Self {
-        Self { daily: 30, monthly: 12 }
-    }
-}
-
 const DAY_MS: u64 = 86_400_000;
 /// How far the clock that dated a backup may be ahead of the one that prunes.
 const CLOCK_TOLERANCE_MS: u64 = 60_000;
@@ -92,6 +86,7 @@ mod tests {
     use super::*;
 
     const HOUR_MS: u64 = 3_600_000;
+    const USUAL: Keep = Keep { daily: 30, monthly: 12 };
 
     fn backup_at(hours: u64, cluster: u128) -> Name {
         // From the first of January 2026 on.
@@ -102,7 +97,7 @@ mod tests {
     fn the_last_of_each_day_and_month_is_kept_and_all_of_the_newest_day() {
         // Every six hours for 400 days.
         let names: Vec<Name> = (0..1_600).map(|number| backup_at(number * 6, 1)).collect();
-        let deleted = expendable(&names, Keep::default());
+        let deleted = expendable(&names, USUAL);
         let retained: Vec<&Name> = names.iter().filter(|name| !deleted.contains(name)).collect();
         // 30 days, the other three of the last one, and the months before those days.
         let months = retained.iter().filter(|name| name.made_at_ms() < names[1_600 - 120].made_at_ms()).count();
@@ -133,6 +128,6 @@ mod tests {
         let names = [backup_at(0, 1), backup_at(100, 1), backup_at(0, 2), backup_at(9_000, 3)];
         let deleted = expendable(&names, Keep { daily: 0, monthly: 0 });
         assert_eq!(deleted, [names[0].clone()]);
-        assert_eq!(expendable(&[], Keep::default()), []);
+        assert_eq!(expendable(&[], USUAL), []);
     }
 }

@@ -46,7 +46,7 @@ async fn requests_to_the_store_use_the_proxy_from_the_environment() {
     put(&bucket, "20200101T000000.000Z-r1-00000000");
     let [key, secret] = Bucket::credentials();
     let location = format!("s3://backups/old?endpoint={unresponsive}");
-    let prune = ["backup", "prune", &location, "--dry-run"];
+    let prune = ["backup", "prune", &location, "--keep-daily=1", "--keep-monthly=1", "--dry-run"];
     let (code, out, error) =
         run_with(&prune, &[key, secret, ("HTTP_PROXY", bucket.endpoint.as_str()), ("NO_PROXY", "")]).await;
     assert!(code == 0 && out.contains("1 kept"), "{out}{error}");

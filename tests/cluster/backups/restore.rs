@@ -337,6 +337,7 @@ async fn a_location_with_backups_of_several_clusters_needs_a_choice() {
     let one = format!("{location}{}", empty["name"].as_str().unwrap());
     assert!(run(&["backup", "verify", &one, "--cluster", id]).2.contains("is not a location"));
 
+    assert_eq!(run(&["backup", "prune", &location, "--keep-daily", "0"]).0, 2, "no rule is assumed");
     let pruned = json(&["backup", "prune", &location, "--keep-daily", "0", "--keep-monthly", "0"]);
     assert_eq!(pruned["kept"], 2);
     json(&[&restore[..], &["--cluster", id]].concat());

@@ -134,15 +134,15 @@ pub(crate) enum Command {
             For each cluster these backups are kept: the newest one, all from the 24 hours before it, and the last \
             one of each of the most recent days and months that have a backup.\n\n\
             Example:\n  \
-            meshstore backup prune /srv/backups --keep-daily 7 --dry-run")]
+            meshstore backup prune /srv/backups --keep-daily 7 --keep-monthly 12 --dry-run")]
     Prune {
         /// Backup location: a directory or an s3:// URL
         location: String,
         /// Keep the last backup of each of this many days
-        #[arg(long, value_name = "DAYS", default_value_t = Keep::default().daily)]
+        #[arg(long, value_name = "DAYS")]
         keep_daily: usize,
         /// Keep the last backup of each of this many months
-        #[arg(long, value_name = "MONTHS", default_value_t = Keep::default().monthly)]
+        #[arg(long, value_name = "MONTHS")]
         keep_monthly: usize,
         /// Show which backups would be deleted, but delete none
         #[arg(long)]

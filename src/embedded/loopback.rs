@@ -9,7 +9,10 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use meshstore_api::error::Fault;
-use meshstore_node::{backup::BackupFile, recover};
+use meshstore_node::{
+    backup::BackupFile,
+    recover::{self, RestoreOptions},
+};
 use meshstore_platform::{
     Environment, Net,
     config::{Config, Encryption, Engine, Flags},
@@ -77,7 +80,9 @@ impl Loopback {
     async fn restore_with(backup: BackupFile, directory: &Path, encryption: Option<Encryption>) -> Result<Self, Fault> {
         let net = ReservedPorts::default();
         let config = Config { retires: false, encryption, ..config(directory, Engine::Sled, &net)? };
-        recover::restore(&Environment::real(), &config, backup, false).await?;
+        // This node succeeds no cluster, so no client compares its revisions with earlier ones.
+        let options = RestoreOptions { set_aside: false, ignore_clock: true };
+        recover::restore(&Environment::real(), &config, backup, options).await?;
         Self::start(config, net).await
     }
 

@@ -41,7 +41,7 @@ pub(crate) enum Command {
     },
     /// Turn a surviving data directory into the only node of a new cluster, which old members cannot join
     #[command(
-        after_help = "Use this only if a majority of the voters is lost for good. `meshstore recover plan` says which directory to use, and what may be lost. The old files stay in DIR/old-epoch-N. The revision grows by 4,294,967,296 and all sessions end, so that clients notice that the history has changed.\n\nExample:\n  meshstore recover apply --data /srv/node-2 --config new-cluster.toml \\\n    --confirm 35596e1d1da95791add0934733817215"
+        after_help = "Use this only if a majority of the voters is lost for good. `meshstore recover plan` says which directory to use, and what may be lost. The old files stay in DIR/old-epoch-N. The revision jumps ahead and all sessions end, so that clients notice that the history has changed.\n\nExample:\n  meshstore recover apply --data /srv/node-2 --config new-cluster.toml \\\n    --confirm 35596e1d1da95791add0934733817215"
     )]
     Apply {
         /// Surviving data directory that `recover plan` has chosen
@@ -53,6 +53,9 @@ pub(crate) enum Command {
         /// Id of the old cluster, which you abandon; `recover plan` shows it
         #[arg(long, value_name = "CLUSTER")]
         confirm: String,
+        /// Continue although the clock is behind the data, so that revisions may repeat those of an earlier restore
+        #[arg(long)]
+        ignore_clock: bool,
     },
     /// Free the data directory of a node whose log, vote or identity is damaged or lost, so that it can return under a
     /// new id
@@ -82,7 +85,9 @@ impl Command {
                     None => Err(Failure::Failed("none of these directories can be used".into())),
                 }
             }
-            Self::Apply { data, config, confirm } => apply(&environment, &out, data, &config, &confirm),
+            Self::Apply { data, config, confirm, ignore_clock } => {
+                apply(&environment, &out, data, &config, &confirm, ignore_clock)
+            }
             Self::Node { data, confirm } => node(&environment, &out, &data, confirm),
         }
     }
@@ -203,6 +208,7 @@ fn apply(
     data: PathBuf,
     config: &std::path::Path,
     confirm: &str,
+    ignore_clock: bool,
 ) -> Result<(), Failure> {
     let cluster = Some(confirm).filter(|text| text.len() == 32).and_then(|text| u128::from_str_radix(text, 16).ok());
     let Some(cluster) = cluster else {
@@ -223,10 +229,9 @@ fn apply(
     let setup = Setup::of_first_node(node_args);
     let config = setup.load(setup.flags())?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let epoch = runtime.block_on(recover::apply(environment, &config, cluster));
+    let epoch = runtime.block_on(recover::apply(environment, &config, cluster, ignore_clock));
     let epoch = owner.chown_after(out, epoch.map_err(Failure::from))?;
     let new_epoch = &epoch.made;
-    check_clock(out, new_epoch);
     let json = json!({
         "node_id": epoch.node, "old_cluster_id": hex(Some(epoch.old_cluster)), "cluster_id": hex(Some(new_epoch.cluster)),
         "last": { "term": epoch.last.term, "index": epoch.last.index }, "revision": new_epoch.revision,
@@ -240,18 +245,6 @@ fn apply(
         lines.extend(next_steps(&setup, &config, new_epoch));
         lines.join("\n")
     })
-}
-
-/// Warns if the first revision of a new cluster could not be derived from the clock.
-pub(crate) fn check_clock(out: &Output, new_cluster: &NewCluster) {
-    let now_ms = Environment::real().clock.wall_ms();
-    if recover::revision_at(now_ms).is_none_or(|revision| revision < new_cluster.revision) {
-        out.note(&format!(
-            "warning: the clock of this machine ({}) is wrong, or an earlier one was. If this data was restored or recovered \
-             before, revisions and fencing tokens may go back: set the clock, and repeat the command before you start the node",
-            output::time(now_ms)
-        ));
-    }
 }
 
 /// The next steps for the first node of a new cluster.

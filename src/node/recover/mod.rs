@@ -9,7 +9,6 @@ mod rehearse;
 mod restore;
 mod survey;
 
-pub use meshstore_core::epoch::revision_at;
 pub use rehearse::rehearse;
-pub use restore::{NewCluster, NewEpoch, Restored, apply, restore};
+pub use restore::{NewCluster, NewEpoch, RestoreOptions, Restored, apply, restore};
 pub use survey::{Survey, Survivor, survey};

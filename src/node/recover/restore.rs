@@ -19,7 +19,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use meshstore_api::{error::Fault, limits, model::Position};
-use meshstore_core::{View, integrity::Accounts};
+use meshstore_core::{View, epoch, integrity::Accounts};
 use meshstore_platform::{Environment, config::Config};
 use meshstore_raft::{
     log::{Log, offline},
@@ -75,11 +75,25 @@ pub struct NewCluster {
     pub before: Option<PathBuf>,
 }
 
+/// What [`restore`] may do, although it would otherwise refuse.
+#[derive(Clone, Copy, Debug)]
+pub struct RestoreOptions {
+    /// Set aside the files that are in the directory.
+    pub set_aside: bool,
+    /// Continue even if the first revision cannot be derived from the clock.
+    pub ignore_clock: bool,
+}
+
 /// Makes the data directory of `config` the first node of a new cluster. `confirm` is the id of the old one.
 ///
-/// Errors: the directory is in use, damaged, or of another cluster or node; then nothing is changed. Even after an
-/// interruption, either all old files or all new files are in use.
-pub async fn apply(environment: &Environment, config: &Config, confirm: u128) -> Result<NewEpoch, Fault> {
+/// Errors: the directory is in use, damaged, or of another cluster or node; the clock is wrong, unless `ignore_clock`. Then
+/// nothing is changed. Even after an interruption, either all old files or all new files are in use.
+pub async fn apply(
+    environment: &Environment,
+    config: &Config,
+    confirm: u128,
+    ignore_clock: bool,
+) -> Result<NewEpoch, Fault> {
     let environment = &environment.with_encryption(config.encryption.as_ref())?;
     let locked = LockedDirectory::hold(environment, &config.data_dir)?;
     check_keys(&*environment.disk, locked.path())?;
@@ -91,36 +105,54 @@ pub async fn apply(environment: &Environment, config: &Config, confirm: u128) ->
         if let Some(archive) = Archive::open(&environment.disk, &locked.path().join(STORAGE_DIR))? {
             builder.copy(archive.checkpoint(), archive.pairs(&Accounts)?)?;
         }
-        builder.start(Some(&old_log), last).await
+        let revision = builder.start(Some(&old_log), last).await?;
+        if !ignore_clock {
+            check_clock(environment, revision)?;
+        }
+        Ok(revision)
     };
     let first_revision = build.await;
     Ok(NewEpoch { node: survivor.node, old_cluster, last, made: builder.install(locked, first_revision)? })
 }
 
-/// Makes the first node of a new cluster from a backup, in the data directory of `config`. With `set_aside`, files that are
-/// there may be set aside.
+/// Makes the first node of a new cluster from a backup, in the data directory of `config`.
 ///
-/// Errors: the backup is damaged, or a newer binary made it; the directory is in use, or not empty and may not be set aside.
-/// Then nothing is changed, as with [`apply`].
+/// Errors: the backup is damaged, or a newer binary made it; the directory is in use, or not empty and may not be set aside;
+/// the clock is wrong. Then nothing is changed, as with [`apply`].
 pub fn restore<'a>(
     environment: &'a Environment,
     config: &'a Config,
     backup: BackupFile,
-    set_aside: bool,
+    options: RestoreOptions,
 ) -> BoxFuture<'a, Result<Restored, Fault>> {
     Box::pin(async move {
         let (cluster, checkpoint, pairs) = meshstore_store::Backup::open(backup.file, &backup.path)?;
         let contents = Contents::from_checkpoint(cluster, &checkpoint)?;
         let environment = &environment.with_encryption(config.encryption.as_ref())?;
-        let locked = LockedDirectory::hold_for_new(environment, &config.data_dir, set_aside)?;
+        let locked = LockedDirectory::hold_for_new(environment, &config.data_dir, options.set_aside)?;
         let builder = EpochBuilder::begin(environment, config, &locked)?;
         let build = async {
             builder.copy(&checkpoint, pairs)?;
-            builder.start(None, checkpoint.position).await
+            let revision = builder.start(None, checkpoint.position).await?;
+            if !options.ignore_clock {
+                check_clock(environment, revision)?;
+            }
+            Ok(revision)
         };
         let first_revision = build.await;
         Ok(Restored { contents, made: builder.install(locked, first_revision)? })
     })
+}
+
+/// Checks that the first revision of a new cluster was derived from the clock. Only then is it above those of all earlier restores.
+fn check_clock(environment: &Environment, first_revision: u64) -> Result<(), Fault> {
+    if epoch::revision_at(environment.clock.wall_ms()).is_some_and(|revision| revision >= first_revision) {
+        return Ok(());
+    }
+    Err(Fault::new(
+        "the clock of this machine is wrong, or an earlier one was, so revisions and fencing tokens could go back; nothing \
+         was changed: set the clock, or pass --ignore-clock if it is right",
+    ))
 }
 
 /// Checks that the survivor can be recovered as this node. Returns its cluster and its last entry.

@@ -10,6 +10,7 @@ use std::{
 use age::secrecy::ExposeSecret;
 use meshstore::{Client, Error, client::Target};
 use meshstore_test_support::{
+    faketime,
     processes::{Cluster, EAGER, Node, assert_unchanged, binary, contents, json, run, text, until},
     skip,
 };
@@ -444,4 +445,22 @@ async fn a_second_restore_continues_above_the_first_and_refuses_its_revisions() 
         assert_eq!(command(&["config", "save", "c", "1"]).0, 0);
         seen = client.state().put("written", machine).await.unwrap().revision;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_refuses_a_clock_that_is_behind() {
+    let Some(library) = faketime::library() else { return skip("libfaketime is not installed") };
+    let mut cluster = Cluster::start(1, EAGER).await;
+    let home = tempfile::tempdir().unwrap();
+    let backup = home.path().join("good.backup");
+    json(&["--endpoints", &cluster.endpoints()[0], "backup", "create", text(&backup)]);
+    cluster.kill_all();
+    let data = home.path().join("new");
+    let restore = restore(&backup, &cluster.nodes[0].toml, "1", &data);
+    let reset_clock = [("LD_PRELOAD", library), ("FAKETIME", "@2001-01-01 00:00:00"), ("DONT_FAKE_MONOTONIC", "1")];
+    let (code, _, error) = run_with(&restore, &reset_clock).await;
+    assert!(code == 1 && error.contains("--ignore-clock"), "{error}");
+    assert!(!data.join("IDENTITY").exists());
+    let (code, _, error) = run_with(&[&restore[..], &["--ignore-clock"]].concat(), &reset_clock).await;
+    assert_eq!(code, 0, "{error}");
 }

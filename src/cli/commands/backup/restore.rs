@@ -1,14 +1,14 @@
 //! `meshstore backup restore`: creates the first node of a new cluster from a backup.
 
 use clap::Args;
-use meshstore_node::recover::{self, Restored};
+use meshstore_node::recover::{self, RestoreOptions, Restored};
 use meshstore_platform::Environment;
 use serde_json::json;
 
 use super::SourceArgs;
 use crate::{
     commands::{
-        recover::{check_clock, next_steps},
+        recover::next_steps,
         serve::{NodeArgs, Setup, config_marker},
     },
     failure::Failure,
@@ -28,6 +28,9 @@ pub(crate) struct Restore {
     /// If the directory already holds a node's data, move it to old-epoch-N inside the directory
     #[arg(long)]
     set_aside: bool,
+    /// Continue although the clock is behind the data, so that revisions may repeat those of an earlier restore
+    #[arg(long)]
+    ignore_clock: bool,
 }
 
 impl Restore {
@@ -39,13 +42,13 @@ impl Restore {
         let owner = Owner::of(data)?;
         let backup = self.source.open(&environment, &nearest_existing(data)?).await?;
         let title = backup.path.display().to_string();
+        let options = RestoreOptions { set_aside: self.set_aside, ignore_clock: self.ignore_clock };
         let restore = async {
-            let restored = recover::restore(&environment, &config, backup, self.set_aside).await?;
+            let restored = recover::restore(&environment, &config, backup, options).await?;
             config_marker::set(&environment, data, setup.is_built_in())?;
             Ok(restored)
         };
         let Restored { contents, made } = owner.chown_after(out, restore.await)?;
-        check_clock(out, &made);
         let json = json!({
             "backup": title, "node_id": config.node.id, "old_cluster_id": format!("{:032x}", contents.cluster),
             "cluster_id": format!("{:032x}", made.cluster), "restored_revision": contents.revision,

@@ -49,6 +49,19 @@ pub fn start(view: &View) -> Result<u64> {
     Ok(view.records_back(SCOPE, &[], None, 1)?.first().map_or(0, |(_, record)| record.mod_revision))
 }
 
+/// The revision that lies `count` revisions before that of the view, not counting those that restores and recoveries have skipped.
+pub fn revision_before(view: &View, count: u64) -> Result<u64> {
+    let mut revision = view.revision().saturating_sub(count);
+    for (key, record) in view.records_back(SCOPE, &[], None, usize::MAX)? {
+        if revision >= record.mod_revision {
+            break;
+        }
+        let last_kept = key.user_bytes().first_chunk().copied().map_or(0, u64::from_be_bytes);
+        revision = revision.saturating_sub(record.mod_revision.saturating_sub(last_kept + 1));
+    }
+    Ok(revision)
+}
+
 /// Whether a restore or a recovery has skipped a revision.
 pub(crate) fn is_skipped(view: &View, revision: u64) -> Result<bool> {
     let begun_before = view.records_back(SCOPE, &[], Some(&revision.to_be_bytes()), 1)?;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use meshstore_api::model::millis;
+use meshstore_api::{Error, model::millis};
 use meshstore_client::{HistoryLimits, HistoryStatus, HistoryTarget, PastChange};
 use serde_json::{Value, json};
 
@@ -21,9 +21,9 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Keep all changes from now on, or replace the limits
+    /// Keep all changes from now on, or change the limits
     #[command(
-        after_help = "Without a limit, changes are kept until you compact them. As far back as the history reaches, --at reads the past, and watches resume on any node.\n\nExamples:\n  meshstore history keep config --max-age 30d\n  meshstore history keep namespace:etcd --max-revisions 100000"
+        after_help = "Without a limit, changes are kept until you compact them. A limit that you omit stays as it is, and 0 removes one. As far back as the history reaches, --at reads the past, and watches resume on any node.\n\nExamples:\n  meshstore history keep config --max-age 30d\n  meshstore history keep namespace:etcd --max-revisions 100000"
     )]
     Keep {
         #[command(flatten)]
@@ -76,12 +76,17 @@ impl Command {
         let out = &session.out;
         match self {
             Self::Keep { of: args, max_age, max_bytes, max_revisions } => {
-                let limits = HistoryLimits {
-                    max_age_ms: max_age.map_or(0, millis),
-                    max_bytes: max_bytes.unwrap_or_default(),
-                    max_revisions: max_revisions.unwrap_or_default(),
+                let history = session.writer()?.history(&args.target);
+                let current = match history.show().await {
+                    Err(Error::NotFound { .. }) => HistoryLimits::default(),
+                    status => status?.limits,
                 };
-                out.written(session.writer()?.history(&args.target).keep(limits).await?)
+                let limits = HistoryLimits {
+                    max_age_ms: max_age.map_or(current.max_age_ms, millis),
+                    max_bytes: max_bytes.unwrap_or(current.max_bytes),
+                    max_revisions: max_revisions.unwrap_or(current.max_revisions),
+                };
+                out.written(history.keep(limits).await?)
             }
             Self::Show(args) => show(session, session.reader()?.history(&args.target).show().await?),
             Self::List { of: args, key, paging } => {

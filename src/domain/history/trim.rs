@@ -14,6 +14,7 @@ use meshstore_api::{
 use meshstore_core::{
     View,
     constants::{DELETES, DROPPED_CHANGES_BYTES},
+    epoch,
     history::{self, History, Start},
     sweep::{Step, Sweep, SweepContext},
 };
@@ -114,7 +115,7 @@ impl Trim {
         unneeded_until: u64,
     ) -> Result<Option<Start>> {
         let HistoryLimits { max_age_ms, max_bytes, max_revisions } = history.limits;
-        let exceeds = |actual: u64, max: u64| max > 0 && actual > max;
+        let oldest_revision = if max_revisions > 0 { epoch::revision_before(view, max_revisions)? } else { 0 };
         let stored_bytes = (context.account)(history::changes_scope(history.scope)).bytes;
         let mut last = None;
         let mut count = 0;
@@ -122,8 +123,8 @@ impl Trim {
         history.scan(view, from, |change| {
             let is_due = change.revision <= unneeded_until
                 || (max_age_ms > 0 && ages.age_ms(change.revision, change.at_ms) > max_age_ms)
-                || exceeds(stored_bytes.saturating_sub(bytes), max_bytes)
-                || exceeds(view.revision().saturating_sub(change.revision), max_revisions);
+                || (max_bytes > 0 && stored_bytes.saturating_sub(bytes) > max_bytes)
+                || change.revision < oldest_revision;
             if !is_due {
                 return Ok(false);
             }

@@ -464,3 +464,44 @@ async fn a_restore_refuses_a_clock_that_is_behind() {
     let (code, _, error) = run_with(&[&restore[..], &["--ignore-clock"]].concat(), &reset_clock).await;
     assert_eq!(code, 0, "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leases_expiries_and_histories_continue_after_a_restore() {
+    let mut cluster = Cluster::start(1, EAGER).await;
+    let home = tempfile::tempdir().unwrap();
+    let backup = home.path().join("good.backup");
+    let toml = cluster.nodes[0].toml.clone();
+    let endpoint = cluster.endpoints()[0].clone();
+    let command = |line: &str| json(&[vec!["--endpoints", endpoint.as_str()], line.split(' ').collect()].concat());
+    for line in [
+        "lease grant 1h --id 7",
+        "kv set leader 1 --lease 7",
+        "kv set session 1 --ttl 1h",
+        "history keep config --max-revisions 1000",
+        "history keep state --max-revisions 1",
+        "config save c 1",
+    ] {
+        command(line);
+    }
+    json(&["--endpoints", &endpoint, "backup", "create", text(&backup)]);
+    cluster.kill_all();
+    let data = home.path().join("new");
+    json(&restore(&backup, &toml, "1", &data));
+    let client = serve(&mut cluster, 1, data).await.pinned();
+
+    for key in ["leader", "session"] {
+        let remaining_ms = command(&format!("kv ttl {key}"))["remaining_ms"].as_u64().unwrap();
+        assert!((3_000_000..=3_600_000).contains(&remaining_ms), "{key}: {remaining_ms}");
+    }
+    command("lease revoke 7");
+    assert_eq!(client.kv("").list_all("").await.unwrap(), ["session"]);
+    // Two passes of the sweep, so one has visited every history since the restore.
+    for _ in 0..2 {
+        for line in ["state put s 1", "kv set other 1", "kv set other 2"] {
+            command(line);
+        }
+        until("the short history is trimmed", async || (command("history show state")["changes"] == 0).then_some(()))
+            .await;
+    }
+    assert_eq!(command("history show config")["changes"], 1, "skipped revisions do not count");
+}

@@ -4,6 +4,7 @@ mod arguments;
 mod connection_errors;
 mod doctor;
 mod edits;
+mod etcd_import;
 mod file_encodings;
 mod files;
 mod filters;

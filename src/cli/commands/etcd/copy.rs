@@ -35,9 +35,11 @@ pub(super) struct Differences {
     pub(super) keys: u64,
     /// The number of source keys that the target lacks, or has with another value or lease.
     pub(super) different: u64,
+    /// The number of keys that the target has at a later revision, with other content. Only an import compares revisions.
+    pub(super) newer: u64,
     /// The number of keys that only the target has.
     pub(super) extra: u64,
-    /// The first different or extra key, as an example for messages.
+    /// The first different, newer or extra key, as an example for messages.
     pub(super) first: Option<Bytes>,
 }
 
@@ -136,6 +138,11 @@ impl Copier {
                 let key = present.key.clone();
                 match missing.get(&key) {
                     Some(expected) if self.is_copy(&present, expected) => drop(missing.remove(&key)),
+                    Some(expected) if pass != Pass::WriteAndDelete && self.is_newer(&present, expected) => {
+                        missing.remove(&key);
+                        differences.newer += 1;
+                        differences.first.get_or_insert(key);
+                    }
                     Some(_) => {}
                     None => {
                         differences.extra += 1;
@@ -162,6 +169,12 @@ impl Copier {
             Some(_) => copy == original,
             None => copy.value == original.value && copy.lease == original.lease,
         }
+    }
+
+    /// Whether the target's key was written by a client of the target, so that a copy would undo that write.
+    fn is_newer(&self, present: &KeyValue, original: &KeyValue) -> bool {
+        let differs = present.value != original.value || present.lease != original.lease;
+        self.import.is_some() && present.mod_revision > original.mod_revision && differs
     }
 
     async fn copy_key(&mut self, original: KeyValue) -> Result<(), Failure> {

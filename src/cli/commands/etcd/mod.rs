@@ -52,7 +52,7 @@ pub(crate) struct CopyArgs {
     /// Only keys with this prefix
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: String,
-    /// Delete the keys that only the target has
+    /// Delete the keys that only the target has, and on import overwrite those that are newer in it
     #[arg(long)]
     delete: bool,
     /// CA certificate of etcd. Turns on TLS
@@ -90,13 +90,14 @@ impl Command {
             ("written", copied.different),
             ("deleted", deleted),
             ("leases", copy.leases()),
-            ("differ", remaining.different + remaining.extra),
+            ("differ", remaining.different + remaining.newer + remaining.extra),
         ];
         let json = counts.iter().map(|(name, count)| ((*name).to_owned(), json!(count))).collect();
         let text = || fields(&counts.map(|(name, count)| (name, count.to_string())));
         session.out.print(&serde_json::Value::Object(json), text)?;
-        let Differences { first: Some(key), different, .. } = remaining else { return Ok(()) };
+        let Differences { first: Some(key), different, newer, .. } = remaining else { return Ok(()) };
         let advice = match different {
+            0 if newer > 0 => "the target has newer values, which were kept; --delete makes it equal to the source",
             0 => "only the target has them; --delete removes them",
             _ => "the source is still being written to; stop its clients, and repeat the command",
         };

@@ -202,9 +202,7 @@ fn every_command_that_reads_a_file_explains_why_it_is_unusable() {
         ] {
             fs::write(home.path().join("file"), content).unwrap();
             let (code, printed) = run_shell(&cluster, home.path(), command);
-            // An empty import succeeds, with a note.
-            let expected = if content.is_empty() && command.contains("kv import") { 0 } else { 2 };
-            assert!(code == Some(expected) && printed.contains(part), "{command} of {content:?}: {code:?}, {printed}");
+            assert!(code == Some(2) && printed.contains(part), "{command} of {content:?}: {code:?}, {printed}");
         }
     }
 }

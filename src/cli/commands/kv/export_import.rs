@@ -2,7 +2,7 @@
 
 use std::{
     fs::File,
-    io::{self, BufReader, BufWriter, Seek},
+    io::{self, BufRead, BufReader, BufWriter, Seek},
     path::{Path, PathBuf},
 };
 
@@ -130,6 +130,13 @@ impl Import {
         let storage = Remote::new(session.writer()?);
         let Self { namespace, file, if_exists } = self;
         let mut source = BufReader::new(source(&file)?);
+        // Even the export of an empty namespace has two lines, so this is what a pipe from a failed command looks like.
+        if source.fill_buf()?.is_empty() {
+            return Err(Failure::usage(format!(
+                "{} is empty, so it is no export",
+                input::name(&file.to_string_lossy())
+            )));
+        }
         let (bar, mut progress) = bar();
         let result = transfer::import(&storage, &namespace, &mut source, if_exists.into(), &mut progress).await;
         bar.finish_and_clear();
@@ -137,9 +144,6 @@ impl Import {
             transfer::Failure::Answer(_) | transfer::Failure::File(_) => failure.into(),
             failure => Failure::from(failure).in_file(&file.to_string_lossy()),
         })?;
-        if written + skipped == 0 {
-            session.out.note(&format!("{} is empty: it has no values", input::name(&file.to_string_lossy())));
-        }
         session.out.print(&json!({ "written": written, "skipped": skipped }), || match skipped {
             0 => format!("{written} values written"),
             _ => format!("{written} values written, {skipped} already existed"),

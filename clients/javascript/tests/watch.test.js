@@ -57,6 +57,18 @@ onBackends((store, backend) => {
     ]);
   });
 
+  test('clearing all namespaces spares etcd, and tells its watchers nothing', async () => {
+    const storage = store();
+    const keys = storage.namespace('etcd');
+    await keys.set('pod', 1);
+    const watch = keys.watch();
+    await watch.started;
+    await storage.namespaces().clearAll();
+    const { revision } = await keys.set('next', 2);
+    expect(await take(watch, 1)).toEqual([{ type: 'set', key: 'next', value: 2, revision }]);
+    expect(await keys.get('pod')).toBe(1);
+  });
+
   test('only a cluster begins after a revision', async () => {
     const log = store().namespace('log');
     const { revision } = await log.set('k', 1);

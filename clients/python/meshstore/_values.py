@@ -83,7 +83,7 @@ class Namespace(Handle[M]):
 
     @operation
     async def time_to_live(self, key: str) -> float | None:
-        """The seconds until a value expires; None if it has no time to live, or does not exist."""
+        """The seconds until a value or its lease expires; None if it never does, or does not exist."""
         response = await self._link.call("Storage/GetTimeToLive", {"namespace": self.name, "keys": [text("key", key)]})
         return next((value["remaining_ms"] / 1000 for value in response["values"] if value["remaining_ms"]), None)
 

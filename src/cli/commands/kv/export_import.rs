@@ -20,7 +20,7 @@ use crate::{
     input,
     output::{
         atomic_file::{AtomicFile, file_error},
-        progress,
+        progress, terminal,
     },
     session::Session,
 };
@@ -103,7 +103,7 @@ impl Export {
         let storage = Remote::new(session.reader()?);
         let Self { namespace, file } = self;
         let Some(file) = file.filter(|file| file != Path::new("-")) else {
-            let mut out = BufWriter::new(io::stdout());
+            let mut out = BufWriter::new(terminal::stdout());
             transfer::export(&storage, &namespace, &mut out, &mut |_| ()).await?;
             return Ok(());
         };

@@ -62,6 +62,9 @@ pub(super) struct Parser {
     /// Whether the filter may be stored. It must then mean the same in every release, so it has neither `$endsWith` nor marked
     /// dates.
     is_stored: bool,
+    /// Whether a string with a type mark is a date even without `{"$date": ...}`, which an update turns into a plain string. The
+    /// updates of migrations have no marks.
+    for_pull: bool,
     /// The `$text` query, if one was found.
     pub(super) text: Option<TextQuery>,
 }
@@ -140,6 +143,7 @@ impl Parser {
             subject,
             ignores_member_order: subject == Subject::Values,
             is_stored: false,
+            for_pull: false,
             text: None,
         }
     }
@@ -149,9 +153,18 @@ impl Parser {
         Self { is_stored: true, ..Self::new(subject) }
     }
 
+    /// A parser for a condition of `$pull`. An update may have many, so each gets one regular expression only.
+    fn of_pull() -> Self {
+        Self { regexes: MAX_REGEXES - 1, for_pull: true, ..Self::stored(Subject::Objects) }
+    }
+
     fn operand(&self, location: &str, text: &str) -> Result<Operand> {
         let operand = operand(location, &self.unwrap_marked_dates(location, text)?)?;
-        let is_marked = !self.is_stored && operand.datetime.is_some() && extended::marked_date(text).is_some();
+        let has_mark = match self.for_pull {
+            true => datetime::has_type_mark(text),
+            false => !self.is_stored && extended::marked_date(text).is_some(),
+        };
+        let is_marked = has_mark && operand.datetime.is_some();
         let date_type = if is_marked { Some(DateType::Marked) } else { operand.date_type };
         Ok(Operand { date_type, ignores_member_order: self.ignores_member_order, ..operand })
     }
@@ -398,16 +411,20 @@ impl ElementMatcher {
     /// are equal to a value. Errors: `InvalidArgument` naming `location`.
     pub(in crate::documents) fn parse(text: &str, location: &str) -> Result<Self> {
         if text.trim_start().starts_with('{') {
-            // An update may have many element filters, so each gets one regular expression only.
-            let mut parser = Parser { regexes: MAX_REGEXES - 1, ..Parser::stored(Subject::Objects) };
-            return Ok(Self { for_pull: true, ..parser.element(text, location)? });
+            return Ok(Self { for_pull: true, ..Parser::of_pull().element(text, location)? });
         }
         Self::equal_to(text, location)
     }
 
     /// Selects the elements that are equal to a value. Errors: `InvalidArgument` naming `location`.
     pub(in crate::documents) fn equal_to(text: &str, location: &str) -> Result<Self> {
-        Ok(Self { kind: ElementTest::Equals(operand(location, text)?.value), for_pull: true })
+        let operand = Parser::of_pull().operand(location, text)?;
+        Ok(match operand.date_type {
+            Some(DateType::Marked) => {
+                Self { kind: ElementTest::Value(vec![Condition::Equal(operand)]), for_pull: false }
+            }
+            _ => Self { kind: ElementTest::Equals(operand.value), for_pull: true },
+        })
     }
 }
 

@@ -13,6 +13,19 @@ fn updated(text: &str, update: &str) -> String {
 }
 
 #[test]
+fn a_client_s_date_is_pulled_by_time() {
+    let stored = r#"{"l":["2026-01-31T13:00:00+01:00","2026-01-31T09:00:00-04:00"]}"#;
+    let noon = r#""2026\u002d01-31T12:00:00.000000Z""#;
+    for update in [r#"{"$pull":{"l":NOON}}"#, r#"{"$pull":{"l":{"$lte":NOON}}}"#, r#"{"$pullAll":{"l":[NOON]}}"#] {
+        assert_eq!(
+            updated(stored, &update.replace("NOON", noon)),
+            r#"{"l":["2026-01-31T09:00:00-04:00"]}"#,
+            "{update}"
+        );
+    }
+}
+
+#[test]
 fn every_operator_behaves_as_in_mongodb() {
     for (text, update, expected) in [
         (r#"{"a":1,"b":2}"#, r#"{"b":3,"c.d":4}"#, r#"{"a":1,"b":3,"c":{"d":4}}"#),

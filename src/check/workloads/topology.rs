@@ -151,7 +151,7 @@ async fn read_history_and_topology(topology: &Handle) -> Result<(Vec<HistoryEntr
 fn find_contradiction(entries: &[HistoryEntry], current: &MeshTopology) -> Option<String> {
     let mut items: BTreeMap<&str, &Item> = BTreeMap::new();
     let mut unconfirmed_revision = None;
-    let own = entries.iter().filter(|entry| entry.change.author != super::presence::AUTHOR);
+    let own = entries.iter().filter(|entry| !entry.change.author.ends_with(super::presence::AUTHOR));
     for HistoryEntry { revision, change, .. } in own {
         match (unconfirmed_revision, &change.cause) {
             (Some(at), Cause::ApplyUnconfirmed(_)) if at == *revision => {}

@@ -73,7 +73,7 @@ impl Topology {
         Self { client: self.client.with_read(mode), ..self }
     }
 
-    /// Records changes with this author and reason. By default the author is the caller's principal.
+    /// Records changes with this author and reason. An authenticated caller is always recorded, too: `person/ops on behalf of ann`.
     #[must_use]
     pub fn by(self, author: impl Into<String>, reason: impl Into<String>) -> Self {
         Self { note: Note { author: author.into(), reason: reason.into() }, ..self }

@@ -25,7 +25,10 @@ pub mod read;
 pub use apply::apply;
 pub use draft::Draft;
 pub(crate) use draft::{ENGINES, PRESENCES};
-use meshstore_api::{Result, limits, model::topology::Note};
+use meshstore_api::{
+    Result, limits,
+    model::{Principal, topology::Note},
+};
 
 use crate::check::check_length;
 
@@ -36,4 +39,38 @@ const REASON_BYTES: usize = 4 << 10;
 pub fn check_note(note: &Note) -> Result<()> {
     check_length("author", note.author.len(), limits::ID_BYTES)?;
     check_length("reason", note.reason.len(), REASON_BYTES)
+}
+
+/// The note as the history records it. Its author begins with the caller, so that nobody can make a change in another's name.
+/// An anonymous caller is left out, unless the author could be taken for an authenticated one.
+pub fn attribute(note: Note, caller: &str) -> Note {
+    let is_anonymous = caller.parse() == Ok(Principal::Anonymous);
+    let author = if note.author.is_empty() || note.author == caller {
+        caller.to_owned()
+    } else if is_anonymous && !note.author.contains('/') {
+        note.author
+    } else {
+        format!("{caller} on behalf of {}", note.author)
+    };
+    Note { author, reason: note.reason }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_author_hides_or_imitates_an_authenticated_caller() {
+        for (caller, author, recorded) in [
+            ("person/ops", "", "person/ops"),
+            ("person/ops", "person/ops", "person/ops"),
+            ("person/ops", "ann", "person/ops on behalf of ann"),
+            ("person/ops", "person/admin", "person/ops on behalf of person/admin"),
+            ("anonymous", "", "anonymous"),
+            ("anonymous", "ann", "ann"),
+            ("anonymous", "person/admin", "anonymous on behalf of person/admin"),
+        ] {
+            assert_eq!(attribute(Note { author: author.into(), reason: String::new() }, caller).author, recorded);
+        }
+    }
 }

@@ -77,7 +77,7 @@ pub fn handlers(node: &Arc<Node>, state: ServiceState) -> Handlers {
         true => handlers.storage(&auditor.audited(storage)),
         false => handlers.storage(&Arc::new(storage)),
     }
-    handlers.topology(&Arc::new(topology::Topology::new(node())));
+    handlers.topology(&auditor.audited(topology::Topology::new(node())));
     handlers.presence(&Arc::new(presence::Presence::new(node(), searches())));
     handlers.broker(&auditor.audited(broker));
     handlers.registry(&auditor.audited(registry::Registry::new(node(), searches())));

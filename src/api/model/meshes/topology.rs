@@ -204,7 +204,7 @@ pub enum Cause {
 /// An entry of the history. A very large change consists of several entries with the same revision.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Change {
-    /// Who made the change.
+    /// Who made the change: the authenticated caller, followed by `on behalf of` and the author that it named, if any.
     pub author: String,
     /// The reason, as the author gave it.
     pub reason: String,

@@ -40,7 +40,7 @@ impl Entry {
 }
 
 /// The names of all operations that are recorded.
-pub const OPERATIONS: [&str; 66] = [
+pub const OPERATIONS: [&str; 67] = [
     "declare",
     "drop",
     "swap",
@@ -103,6 +103,7 @@ pub const OPERATIONS: [&str; 66] = [
     "compact-history",
     "show-history",
     "list-changes",
+    "change-topology",
     "erase",
     "authenticate",
     "left-out",

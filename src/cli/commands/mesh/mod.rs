@@ -20,7 +20,7 @@ use crate::{failure::Failure, input, session::Session};
 /// Author and reason of a change.
 #[derive(Args, Debug)]
 pub(crate) struct Attribution {
-    /// Author of the change [default: the caller]
+    /// On whose behalf you make the change; it is recorded after your own name
     #[arg(long, default_value = "", hide_default_value = true)]
     author: String,
     /// Reason for the change; `mesh history` shows both

@@ -70,11 +70,9 @@ impl Topology {
         attempt: Option<v1::Attempt>,
         note: Option<v1::Note>,
     ) -> Result<Change<'_>> {
-        let mut note = Note::from(note.unwrap_or_default());
-        if note.author.is_empty() {
-            note.author.clone_from(&call.principal);
-        }
+        let note = Note::from(note.unwrap_or_default());
         topology::check_note(&note)?;
+        let note = topology::attribute(note, &call.principal);
         let target = call.enter(self.node.as_ref()).await?;
         Ok(Change { caller: call.caller(attempt)?, target, note })
     }

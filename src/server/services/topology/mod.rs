@@ -1,6 +1,7 @@
 //! The `Topology` service: the definition of meshes. The layer decides a change on a view, and the proposal is guarded
 //! by what that decision relied on. If another change was applied first, it is decided again (`execution::change`).
 
+mod audited;
 mod changes;
 mod join_key;
 

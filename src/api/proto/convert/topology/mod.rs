@@ -139,7 +139,25 @@ impl TryFrom<v1::TopologyItem> for Item {
     }
 }
 
-try_convert_struct!(Edit <=> Edit { before via optional, after via optional });
+impl From<Edit> for v1::Edit {
+    fn from(Edit { before, after }: Edit) -> Self {
+        let join_key_changed = matches!(
+            (&before, &after),
+            (Some(Item::Mesh(before)), Some(Item::Mesh(after))) if before.join_key_hash != after.join_key_hash
+        );
+        Self { before: before.map(Into::into), after: after.map(Into::into), join_key_changed }
+    }
+}
+
+impl TryFrom<v1::Edit> for Edit {
+    type Error = Error;
+
+    fn try_from(edit: v1::Edit) -> Result<Self> {
+        let before = optional::try_convert("before", edit.before)?;
+        let after = optional::try_convert("after", edit.after)?;
+        Ok(Self { before, after })
+    }
+}
 
 /// Converts the edits in a response.
 pub fn edits(edits: Vec<v1::Edit>) -> Result<Vec<Edit>> {

@@ -190,7 +190,7 @@ fn write_permissions(call: &Call, code: &mut String) -> Result<(), Box<dyn Error
         if let Some(field) = call.text("name") {
             writeln!(code, "owned!(Collection({field}): {name});")?;
         } else if let Some(field) = call.text("owner") {
-            writeln!(code, "owned!(Owner({field}): {name});")?;
+            writeln!(code, "owned!(Listed({field}): {name});")?;
         }
         return Ok(writeln!(code, "needs!(|_request, _access| vec![]; {name});")?);
     }

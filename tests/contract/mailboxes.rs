@@ -7,7 +7,7 @@ use meshstore::{
     Client, Error,
     client::{
         Change, Delivery, Message, MessageFilter, Target, Transaction,
-        mailbox::{Mail, MailboxSettings},
+        mailbox::{Mail, MailboxSettings, Subscription},
     },
 };
 use meshstore_test_support::{nodes::Nodes, simulated};
@@ -67,7 +67,7 @@ async fn an_engine_reads_only_its_own_mailbox_and_sends_only_in_its_own_name() {
     assert_denied(de.mailbox("pt").status().await);
     assert_denied(de.mailbox("pt").configure(MailboxSettings::default()).await);
     assert_denied(de.mailboxes().configure(MailboxSettings::default()).await);
-    assert_denied(de.mailboxes().list_all("").await);
+    assert_denied(de.mailboxes().list_all("p").await);
     assert_denied(de.messages().get("theirs").await);
     assert_denied(de.messages().get_large("theirs").await);
     assert_denied(de.messages().delete("theirs").await);
@@ -149,12 +149,54 @@ async fn grants_cover_subjects() {
     assert_denied(client.mailbox("pt").subscribe("orders.>").await);
     assert_denied(client.mailbox("pt").purge().await);
     assert_denied(client.mailbox("pt").publish("orders.de", "").await);
-    assert_denied(client.mailboxes().all_subscriptions().await);
+    assert_denied(client.mailbox("pt").all_subscriptions().await);
     assert_denied(de.publish("orders.pt", "").await);
     de.subscribe("orders.>").await.unwrap();
     admin.mailbox("pt").subscribe("orders.de").await.unwrap();
     assert_eq!(de.publish("orders.de", "").await.unwrap().subscribers, 2);
     assert_eq!(de.all_subscriptions().await.unwrap().len(), 1);
+    assert_eq!(client.mailboxes().all_subscriptions().await.unwrap(), de.all_subscriptions().await.unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lists_and_totals_show_only_the_mailboxes_that_the_caller_may_read() {
+    let nodes = Nodes::start_with_tls(1, "memory").await;
+    let admin = nodes.client().connect().await.unwrap();
+    for rule in ["write messages:billing", "read messages:till/*"] {
+        admin.policy().add_grant("service/billing", rule.parse().unwrap(), "a test", None).await.unwrap();
+    }
+    // Each mailbox misses one of the two publications, and has one message claimed.
+    for name in ["audit", "billing", "billing-secret", "till/1"] {
+        let subscription = Subscription::new(name, "news").with_max_pending(1);
+        admin.mailboxes().subscribe(subscription).await.unwrap();
+    }
+    for _ in 0..2 {
+        admin.mailbox("press").publish("news", "").await.unwrap();
+    }
+    let mut claimed = Vec::new();
+    for name in ["audit", "billing", "billing-secret", "till/1"] {
+        claimed.push(admin.mailbox(name).next().await.unwrap());
+    }
+
+    let billing = nodes.client_of("service/billing").connect().await.unwrap();
+    for (prefix, expected) in [("", vec!["billing", "till/1"]), ("billing", vec!["billing"])] {
+        let listed = billing.mailboxes().list_all(prefix).await.unwrap();
+        assert_eq!(listed.iter().map(|status| status.mailbox.as_str()).collect::<Vec<_>>(), expected);
+        let active = billing.mailboxes().activity(prefix).await.unwrap();
+        assert_eq!(active.iter().map(|activity| activity.mailbox.as_str()).collect::<Vec<_>>(), expected);
+    }
+    for (client, expected) in [(&billing, 2), (&admin, 4)] {
+        let totals = client.mailboxes().totals().await.unwrap().unwrap();
+        assert_eq!([totals.mailboxes, totals.ready + totals.claimed, totals.discarded.missed], [expected; 3]);
+    }
+    let stranger = nodes.client_of("service/stranger").connect().await.unwrap();
+    assert_denied(stranger.mailboxes().totals().await);
+
+    assert!(billing.cluster().status(false).await.unwrap().keyspaces.is_empty());
+    admin.policy().add_grant("service/billing", "read cluster".parse().unwrap(), "a test", None).await.unwrap();
+    assert!(!billing.cluster().status(false).await.unwrap().keyspaces.is_empty());
+    drop(claimed);
+    nodes.stop().await;
 }
 
 #[test]

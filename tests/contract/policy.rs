@@ -228,6 +228,31 @@ async fn every_rpc_is_refused_without_permission() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn rules_for_some_collections_let_a_caller_list_exactly_those() {
+    let cluster = Cluster::start(1).await;
+    for name in ["hr.salaries", "shop.orders", "shop.stock", "web.visits"] {
+        let collection = cluster.admin.broker("").collection(name);
+        collection.declare(Declaration::new()).await.unwrap();
+    }
+    for caller in ["person/ada", "service/billing"] {
+        grant(&cluster.admin, caller, "write collection:shop.*").await;
+        grant(&cluster.admin, caller, "read collection:web.visits").await;
+        let broker = cluster.client(caller).await.broker("");
+        let listed = broker.all_collections("").await.unwrap();
+        let names: Vec<_> = listed.iter().map(|collection| collection.name.as_str()).collect();
+        assert_eq!(names, ["shop.orders", "shop.stock", "web.visits"], "{caller}");
+        assert_eq!(broker.all_sizes("").await.unwrap().len(), 3, "{caller}");
+        assert_eq!(broker.all_collections("web").await.unwrap().len(), 1, "{caller}");
+    }
+    let ada = cluster.client("person/ada").await.broker("");
+    denied(ada.all_collections("hr").await);
+    denied(ada.queries("").await);
+    grant(&cluster.admin, "person/ada", "admin collection:shop.*").await;
+    ada.queries("").await.unwrap();
+    cluster.nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_grant_takes_effect_at_once_on_every_node() {
     let cluster = Cluster::start(3).await;
     let billing = cluster.client("service/billing").await;

@@ -195,8 +195,8 @@ impl Queues {
         *lock(&self.took_over_at) = Some(Instant::now());
     }
 
-    /// The statistics of up to `limit` queues whose names have a prefix, in order of their names.
-    pub fn activity(&self, prefix: &[u8], limit: usize) -> Vec<(Vec<u8>, Activity)> {
+    /// The statistics of the queues whose names have a prefix, in order of their names.
+    pub fn activity(&self, prefix: &[u8]) -> impl Iterator<Item = (Vec<u8>, Activity)> + use<> {
         // Copied first: a consumer may hold the lock of its queue for a while, and apply must not wait for that.
         let mut queues: Vec<_> = lock(&self.by_name)
             .iter()
@@ -204,7 +204,7 @@ impl Queues {
             .map(|(name, queue)| (name.clone(), Arc::clone(queue)))
             .collect();
         queues.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-        queues.into_iter().take(limit).map(|(name, queue)| (name, queue.consumers().activity)).collect()
+        queues.into_iter().map(|(name, queue)| (name, queue.consumers().activity))
     }
 
     /// Wakes a consumer of a queue, if it has any.

@@ -357,17 +357,17 @@ impl Permit {
         )))
     }
 
-    /// Adds the rule for a call that names a message only by its id: the permission for all messages, unless the caller has it for
-    /// single mailboxes only. Then the call must check the message that it finds ([`check_message`](Self::check_message)). Errors:
-    /// `PermissionDenied`.
-    pub(crate) async fn and_any_message(mut self, permission: Permission, deadline: Instant) -> Result<Self> {
-        let all = Rule { permission, resource: Resource::all(Surface::Messages) };
+    /// Requires `all`, unless the caller has the permission for a part of that resource only. The call must then check each item
+    /// that it finds. Errors: `PermissionDenied`.
+    pub(crate) async fn and_any_of(mut self, all: Rule, deadline: Instant) -> Result<Self> {
         let (_, caller) = self.authority.rules_of(&self.grantee)?;
-        let is_for_a_mailbox =
-            |rule: &&Rule| rule.permission >= permission && rule.resource.is_part_of(Surface::Messages);
-        match caller.rules.iter().find(is_for_a_mailbox) {
-            Some(rule) if !self.authority.allows(&self.grantee, &all) => {
-                self.needed.insert(Rule { permission, resource: rule.resource.clone() });
+        let strong_enough = caller.rules.iter().filter(|rule| rule.permission >= all.permission);
+        let part = strong_enough
+            .map(|rule| Rule { permission: all.permission, resource: rule.resource.clone() })
+            .find(|part| all.covers(part));
+        match part {
+            Some(part) if !caller.allow(&all) => {
+                self.needed.insert(part);
                 Ok(self)
             }
             _ => self.and(all, deadline).await,

@@ -178,15 +178,35 @@ impl Call {
         Ok(())
     }
 
+    /// Requires a permission for at least a part of a resource. Errors: `PermissionDenied`.
+    async fn require_any_of(&mut self, all: Rule) -> Result<()> {
+        if let Some(permit) = self.permit.take() {
+            self.permit = Some(permit.and_any_of(all, self.deadline).await?);
+        }
+        Ok(())
+    }
+
+    /// Requires the permission to read some mailbox whose name has this prefix. Returns the test of whether the caller may read a
+    /// mailbox. Errors: `PermissionDenied`.
+    pub(crate) async fn readable_mailboxes(&mut self, prefix: &str) -> Result<impl Fn(&str) -> bool + use<>> {
+        let permission = Permission::Read;
+        self.require_any_of(Rule { permission, resource: Resource::beginning(Surface::Messages, prefix) }).await?;
+        let permit = self.permit.clone();
+        Ok(move |mailbox: &str| {
+            let allows = |permit: &Permit| {
+                permit.allows(&Rule { permission, resource: Resource::one(Surface::Messages, mailbox) })
+            };
+            permit.as_ref().is_none_or(allows)
+        })
+    }
+
     /// Requires the permission for a message that is identified by its id. Returns the check that a read must apply to
     /// the message it finds. Errors: `PermissionDenied`.
     pub(crate) async fn require_message(
         &mut self,
         permission: Permission,
     ) -> Result<impl Fn(&Message) -> Result<()> + use<>> {
-        if let Some(permit) = self.permit.take() {
-            self.permit = Some(permit.and_any_message(permission, self.deadline).await?);
-        }
+        self.require_any_of(Rule { permission, resource: Resource::all(Surface::Messages) }).await?;
         let permit = self.permit.clone();
         Ok(move |Message { from, to, .. }: &Message| {
             permit.as_ref().map_or(Ok(()), |permit| permit.check_message(permission, from, to))

@@ -99,6 +99,8 @@ pub(crate) enum Collections<'r> {
     Collection(&'r str),
     /// All collections of a service; of all services if empty.
     Owner(&'r str),
+    /// Like `Owner`, for a list that shows only the collections for which the caller has the permission.
+    Listed(&'r str),
 }
 
 /// A request about collections. Returns the service on whose behalf it is made, and the collections.
@@ -210,8 +212,17 @@ needs! {
     SubscribeRequest
 }
 
+// These show the mailboxes that the caller may read. Their handlers call `Call::readable_mailboxes`.
 needs! {
-    |request, access| of(access, |_| messages_of(Some(&request.mailbox).filter(|name| !name.is_empty()), None));
+    |_request, _access| vec![];
+    ListMailboxesRequest CountMailboxesRequest ListMailboxActivityRequest
+}
+
+needs! {
+    |request, access| match request.mailbox.is_empty() {
+        true => vec![],
+        false => of(access, |surface| Resource::one(surface, &request.mailbox)),
+    };
     ListSubscriptionsRequest
 }
 

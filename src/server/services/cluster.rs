@@ -11,7 +11,11 @@ use futures_util::{
 };
 use meshstore_api::{
     Error, Result as ApiResult,
-    model::{features, keyspace},
+    model::{
+        document::Permission,
+        features, keyspace,
+        policy::{Resource, Rule, Surface},
+    },
     proto::v1::{
         self, AddMemberRequest, BackupFailure, BackupPart, BackupRequest, BackupTrial, KeyspaceStatus,
         ListMembersRequest, ListMembersResponse, Member, MemberResponse, PromoteMemberRequest, RemoveMemberRequest,
@@ -27,7 +31,10 @@ use super::{coalesced::Coalesced, erasure, handlers};
 use crate::{
     backup::Backups,
     execution::{blocking, permissions::proposal_permit},
-    middleware::{call::Call, request::Request},
+    middleware::{
+        call::Call,
+        request::{Head, Request},
+    },
 };
 
 /// The `Cluster` service.
@@ -104,11 +111,23 @@ fn issuer_alarms(node: &Node) -> Vec<String> {
     issuers.into_iter().map(alarm).collect()
 }
 
+/// Whether the caller may see the sizes of the tables, which count everybody's data. It does not wait for the newest permissions,
+/// since a status must be available without a quorum.
+fn may_see_totals(head: &Head) -> bool {
+    let needed = Rule { permission: Permission::Read, resource: Resource::all(Surface::Cluster) };
+    let check = head.access_check.as_ref().filter(|_| head.principal().is_known());
+    check.is_none_or(|check| check.authority.allows(&head.origin.grantee(), &needed))
+}
+
 impl handlers::Cluster for Cluster {
     async fn status(self: Arc<Self>, request: Request<StatusRequest>) -> handlers::RpcResult<v1::StatusResponse> {
         let StatusRequest { with_hash } = request.message;
         let statuses = if with_hash { &self.hashed_statuses } else { &self.statuses };
-        Ok(Response::new(statuses.get(|| blocking(|| self.read_status(with_hash))).await))
+        let mut status = statuses.get(|| blocking(|| self.read_status(with_hash))).await;
+        if !may_see_totals(&request.head) {
+            status.keyspaces.clear();
+        }
+        Ok(Response::new(status))
     }
 
     async fn examine(

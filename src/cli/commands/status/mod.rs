@@ -116,7 +116,7 @@ impl Status {
     }
 }
 
-/// The messages in all mailboxes, as the leader counts them. `None` if no leader reports them.
+/// The messages in the mailboxes that the caller may read, as the leader counts them. `None` if no leader reports them.
 async fn mailbox_totals(client: &Client, responses: &Responses) -> Option<MailboxTotals> {
     let is_leader = |status: &NodeStatus| status.role == "leader";
     let (leader, _) = responses.iter().find(|(_, response)| response.as_ref().is_ok_and(is_leader))?;

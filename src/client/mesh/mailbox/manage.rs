@@ -16,7 +16,8 @@ use super::{
 use crate::{Page, PageRequest, Written, pages, transport::endpoints::Preference};
 
 impl Mailboxes {
-    /// One page of the mailboxes that have messages and whose names start with `prefix`, in order of their names.
+    /// One page of the mailboxes that you may read, that have messages and whose names start with `prefix`, in order of their
+    /// names.
     ///
     /// Errors: `InvalidArgument` if the cursor is not from this list; `ViewTooOld` if its revision can no longer be read.
     pub async fn list(&self, prefix: &str, page: PageRequest) -> Result<Page<MailboxStatus>> {
@@ -31,7 +32,7 @@ impl Mailboxes {
         pages::all(|page| self.list(prefix, page)).await
     }
 
-    /// The message totals across all mailboxes; `None` if the cluster has not used mailboxes yet.
+    /// The message totals across all mailboxes that you may read; `None` if the cluster has not used mailboxes yet.
     ///
     /// Errors: as for any read.
     pub async fn totals(&self) -> Result<Option<MailboxTotals>> {

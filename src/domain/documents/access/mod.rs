@@ -90,6 +90,8 @@ pub struct Actor {
     roles: Roles,
     /// Whether the cluster's rules allow the call, whoever owns the collection.
     by_rule: bool,
+    /// Whether the rules allow only a part of a list, and so must be evaluated for each collection in it.
+    lists_by_rules: bool,
     stamp: Option<Stamp>,
 }
 
@@ -115,6 +117,7 @@ impl Actor {
             principal: text,
             roles: Roles::new(),
             by_rule: false,
+            lists_by_rules: false,
             stamp: None,
         })
     }
@@ -126,6 +129,7 @@ impl Actor {
             principal: service.into(),
             roles: Roles::new(),
             by_rule: true,
+            lists_by_rules: false,
             stamp: None,
         }
     }
@@ -134,6 +138,12 @@ impl Actor {
     #[must_use]
     pub fn by_rule(self) -> Self {
         Self { by_rule: true, ..self }
+    }
+
+    /// Limits a list to the collections that the caller's rules, ownership or grants allow.
+    #[must_use]
+    pub fn listing_by_rules(self) -> Self {
+        Self { lists_by_rules: true, ..self }
     }
 
     /// Sets the roles that the caller has through its groups.
@@ -306,7 +316,18 @@ pub(crate) fn open_for(
 
 /// Whether the actor has this permission on a collection (by its full name); false if there is no such collection.
 pub fn may(view: &View, actor: &Actor, name: &str, required: Permission) -> bool {
-    open_for(view, actor, name, required).is_ok()
+    matches!(is_listed(view, actor, name, required), Ok(true)) && Collection::existing(view, name).is_ok()
+}
+
+/// Whether a list that needs this permission shows a collection (by its full name) to the actor.
+pub(super) fn is_listed(view: &View, actor: &Actor, name: &str, required: Permission) -> Result<bool> {
+    if actor.lists_by_rules {
+        return has_permission(view, actor, name, required);
+    }
+    match check(view, actor, name, required) {
+        Err(Error::PermissionDenied(_)) => Ok(false),
+        checked => checked.map(|_| true),
+    }
 }
 
 /// Like [`check()`], for a collection that the call reaches indirectly, such as by a reference. The server has evaluated the

@@ -171,6 +171,7 @@ pub(in crate::documents) fn delete_all(collection: &str) -> Operation {
 /// collections.
 #[derive(Debug)]
 pub struct Requests {
+    actor: Actor,
     denied: bool,
     pager: Pager,
 }
@@ -193,7 +194,7 @@ pub fn requests(actor: &Actor, owner: &str, denied: bool, page: &PageRequest) ->
     };
     let end = prefix_end(&start);
     let pager = Pager::open(keyspace::ACCESS_REQUESTS, &(owner, denied), Range { start, end }, page)?;
-    Ok(Requests { denied, pager })
+    Ok(Requests { actor: actor.clone(), denied, pager })
 }
 
 impl Requests {
@@ -206,6 +207,9 @@ impl Requests {
     pub fn read(&self, view: &View) -> Result<Page<AccessRequest>> {
         self.pager.read_filtered(view, records(view, SCOPE), |_, (key, record)| {
             let request = decode_request(view, &key, &record)?;
+            if !access::is_listed(view, &self.actor, &request.collection, Permission::Read)? {
+                return Ok(None);
+            }
             let bytes = request.reason.len() + request.collection.len() + request.service.len();
             Ok((self.denied || request.denied_by.is_empty()).then_some((request, bytes)))
         })

@@ -398,10 +398,9 @@ impl List {
         self.pager.read_filtered(view, records(view, SCOPE), |_, (key, record)| {
             let name = String::from_utf8_lossy(&key.user_bytes()).into_owned();
             let collection = Collection::open(view, &name, record)?;
-            match access::check(view, &self.actor, &name, Permission::Read) {
-                Err(Error::PermissionDenied(_)) => return Ok(None),
-                checked => checked?,
-            };
+            if !access::is_listed(view, &self.actor, &name, Permission::Read)? {
+                return Ok(None);
+            }
             let (info, documents) = collection.describe_for(view, &self.actor)?;
             let index_bytes = |index: &document::CollectionIndex| {
                 let fields: usize = index.spec.fields.iter().map(|field| field.field.len()).sum();

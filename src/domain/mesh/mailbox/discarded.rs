@@ -85,9 +85,33 @@ pub(super) fn read(view: &View, mailbox: &str) -> Result<DiscardedMail> {
     })
 }
 
-/// The counters of all mailboxes together.
-pub(super) fn totals(view: &View) -> Result<DiscardedMail> {
-    read(view, ALL_MAILBOXES)
+/// The counters of the readable mailboxes together.
+pub(super) fn totals(view: &View, is_readable: impl Fn(&str) -> bool) -> Result<DiscardedMail> {
+    if is_readable(ALL_MAILBOXES) {
+        return read(view, ALL_MAILBOXES);
+    }
+    Ok(DiscardedMail {
+        dropped: sum(view, Cause::Dropped, &is_readable)?,
+        expired: sum(view, Cause::Expired, &is_readable)?,
+        missed: sum(view, Cause::Missed, &is_readable)?,
+    })
+}
+
+/// The sum of one counter over the readable mailboxes.
+fn sum(view: &View, cause: Cause, is_readable: impl Fn(&str) -> bool) -> Result<u64> {
+    let mut start = vec![cause as u8];
+    let end = [cause as u8 + 1];
+    let mut sum = 0;
+    loop {
+        let counters = view.records(SCOPE, &start, Some(end.as_slice()), limits::MAILBOX_BATCH)?;
+        let Some((last, _)) = counters.last() else { return Ok(sum) };
+        start = successor(&last.user_bytes());
+        for (key, record) in counters {
+            if is_readable(&String::from_utf8_lossy(&key.user_bytes().slice(1..))) {
+                sum += value(view, Some(&record))?;
+            }
+        }
+    }
 }
 
 /// Erasure cleanup: deletes the counters of empty mailboxes, since their keys may be the last trace of a mailbox's

@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     check::check_length,
-    list::{Pager, Range},
+    list::{Pager, Range, successor},
     mesh::{message::index, table},
 };
 
@@ -154,30 +154,50 @@ impl List {
         self.pager.revision()
     }
 
-    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not issue.
-    pub fn read(&self, view: &View, now: Now) -> Result<Page<MailboxStatus>> {
+    /// Reads the page of the readable mailboxes. Errors: `InvalidArgument` for a cursor that this store did not issue.
+    pub fn read(&self, view: &View, now: Now, is_readable: impl Fn(&str) -> bool) -> Result<Page<MailboxStatus>> {
         let fetch = |start: &[u8], end: Option<&[u8]>, limit| {
             Ok(names(view, start, end, limit)?.into_iter().map(|name| (name, ())).collect())
         };
-        self.pager.read(view, fetch, |name, ()| {
-            Ok((status(view, &table::text(view, "mailbox", name.clone())?, now)?, name.len()))
+        self.pager.read_filtered(view, fetch, |name, ()| {
+            let mailbox = table::text(view, "mailbox", name.clone())?;
+            if !is_readable(&mailbox) {
+                return Ok(None);
+            }
+            Ok(Some((status(view, &mailbox, now)?, name.len())))
         })
     }
 }
 
-/// The totals over all mailboxes; `None` before the backfill is done, when counting would read every message.
-pub fn totals(view: &View, now: Now) -> Result<Option<MailboxTotals>> {
+/// The names of the readable mailboxes with messages. The search stops once it has more than [`totals`] counts.
+fn readable_names(view: &View, is_readable: impl Fn(&str) -> bool) -> Result<Vec<String>> {
+    let mut readable = Vec::new();
+    let mut start = Vec::new();
+    while readable.len() <= MAX_COUNTED_MAILBOXES {
+        let batch = names(view, &start, None, limits::MAILBOX_BATCH)?;
+        let Some(last) = batch.last() else { break };
+        start = successor(last);
+        for name in batch {
+            readable.extend(Some(table::text(view, "mailbox", name)?).filter(|mailbox| is_readable(mailbox)));
+        }
+    }
+    Ok(readable)
+}
+
+/// The totals over the readable mailboxes; `None` before the backfill is done, when counting would read every message. The empty
+/// name must be readable only if all are.
+pub fn totals(view: &View, now: Now, is_readable: impl Fn(&str) -> bool) -> Result<Option<MailboxTotals>> {
     if !backfill::is_done(view)? {
         return Ok(None);
     }
-    let names = names(view, &[], None, MAX_COUNTED_MAILBOXES + 1)?;
+    let names = readable_names(view, &is_readable)?;
     let mut totals = MailboxTotals {
         partial: names.len() > MAX_COUNTED_MAILBOXES,
-        discarded: discarded::totals(view)?,
+        discarded: discarded::totals(view, &is_readable)?,
         ..MailboxTotals::default()
     };
     for name in names.into_iter().take(MAX_COUNTED_MAILBOXES) {
-        let status = count_by_state(view, &table::text(view, "mailbox", name)?, now)?;
+        let status = count_by_state(view, &name, now)?;
         totals.mailboxes += 1;
         totals.ready += status.ready;
         totals.claimed += status.claimed;

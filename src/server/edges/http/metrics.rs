@@ -207,7 +207,7 @@ fn write_watches(node: &Node, text: &mut Text) {
 
 /// Totals only: the names of mailboxes are user data, and their cardinality is unbounded.
 fn write_mailboxes(node: &Node, text: &mut Text) {
-    let totals = blocking(|| mailbox::status::totals(&node.local_view()?, services::mailbox::now(node)));
+    let totals = blocking(|| mailbox::status::totals(&node.local_view()?, services::mailbox::now(node), |_| true));
     let totals = totals.ok().flatten().unwrap_or_default();
     text.head("mailbox_messages", "gauge", "Messages in all mailboxes, by their state.");
     let by_state = [

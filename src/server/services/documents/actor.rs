@@ -54,13 +54,25 @@ impl Call {
         let resource = match (principal, collections) {
             // Whoever acts as a service can do everything that the service can, and so must be allowed all of that.
             (Principal::Person(_), _) if !service.is_empty() => all_of(service),
-            (_, Collections::Owner(owner)) => all_of(owner),
+            (_, Collections::Owner(owner) | Collections::Listed(owner)) => all_of(owner),
             (_, Collections::Collection(name)) => Resource::one(Surface::Collections, &actor.full_name(name)?),
         };
+        let is_list = matches!(collections, Collections::Listed(_));
         if let Principal::Service(own) = principal {
             let (permit, by_rule) = permit.or_owner(own, Rule { permission, resource }, self.deadline).await?;
             self.permit = Some(permit);
-            return Ok(if by_rule { actor.by_rule() } else { actor });
+            return Ok(match (by_rule, is_list) {
+                (true, _) => actor.by_rule(),
+                (false, true) => actor.listing_by_rules(),
+                (false, false) => actor,
+            });
+        }
+        if is_list && service.is_empty() {
+            let all = Rule { permission, resource: resource.clone() };
+            if !permit.allows(&all) {
+                self.permit = Some(permit.and_any_of(all, self.deadline).await?);
+                return Ok(actor.listing_by_rules());
+            }
         }
         let permission = if service.is_empty() { permission } else { Permission::Admin };
         self.permit = Some(permit.and(Rule { permission, resource }, self.deadline).await?);

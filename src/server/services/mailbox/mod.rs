@@ -84,12 +84,13 @@ impl Mailbox {
         Ok((result, list::convert(sent)))
     }
 
-    /// The activity of the mailboxes whose names have a prefix.
-    fn activity(&self, prefix: &str) -> Result<Vec<MailboxActivity>> {
+    /// The activity of the readable mailboxes whose names have a prefix.
+    fn activity(&self, prefix: &str, is_readable: impl Fn(&str) -> bool) -> Result<Vec<MailboxActivity>> {
         let view = self.node.local_view()?;
         let mut mailboxes = Vec::new();
-        for (name, observed) in self.node.watches().queues().activity(prefix.as_bytes(), limits::PAGE_MAX) {
-            let mailbox = String::from_utf8_lossy(&name).into_owned();
+        let queues = self.node.watches().queues().activity(prefix.as_bytes());
+        let named = queues.map(|(name, observed)| (String::from_utf8_lossy(&name).into_owned(), observed));
+        for (mailbox, observed) in named.filter(|(mailbox, _)| is_readable(mailbox)).take(limits::PAGE_MAX) {
             mailboxes.push(MailboxActivity {
                 consumers: observed.calls + mailbox::receive::survey(&view, &mailbox)?.request_ids.len() as u64,
                 mailbox,
@@ -243,10 +244,14 @@ impl handlers::Mailbox for Mailbox {
         self: Arc<Self>,
         request: Request<v1::ListSubscriptionsRequest>,
     ) -> RpcResult<v1::ListSubscriptionsResponse> {
-        let (call, v1::ListSubscriptionsRequest { read, mailbox, page }) = Call::open(request).await?;
+        let (mut call, v1::ListSubscriptionsRequest { read, mailbox, page }) = Call::open(request).await?;
+        let is_readable = call.readable_mailboxes(&mailbox).await?;
         let page = PageRequest::from(page);
         let list = subscriptions::list(&mailbox, &page)?;
-        call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
+        let revision = list.revision();
+        let read_page = move |view: &View| list.read(view, &is_readable);
+        let (header, page) = call.scan_page(&self.node, &self.searches, read, revision, page.limit, read_page).await?;
+        Ok(Response::new(ReadResponse::with_header(header, page)))
     }
 
     async fn nack(self: Arc<Self>, request: Request<v1::NackRequest>) -> RpcResult<v1::WriteResponse> {
@@ -300,12 +305,13 @@ impl handlers::Mailbox for Mailbox {
     }
 
     async fn list(self: Arc<Self>, request: Request<v1::ListMailboxesRequest>) -> RpcResult<v1::ListMailboxesResponse> {
-        let (call, v1::ListMailboxesRequest { read, prefix, page }) = Call::open(request).await?;
+        let (mut call, v1::ListMailboxesRequest { read, prefix, page }) = Call::open(request).await?;
+        let is_readable = call.readable_mailboxes(&prefix).await?;
         let page = PageRequest::from(page);
         let list = status::list(&prefix, &page)?;
         let revision = list.revision();
         let node = Arc::clone(&self.node);
-        let read_page = move |view: &View| list.read(view, now(&node));
+        let read_page = move |view: &View| list.read(view, now(&node), &is_readable);
         let (header, page) = call.scan_page(&self.node, &self.searches, read, revision, page.limit, read_page).await?;
         Ok(Response::new(ReadResponse::with_header(header, page)))
     }
@@ -314,9 +320,10 @@ impl handlers::Mailbox for Mailbox {
         self: Arc<Self>,
         request: Request<v1::CountMailboxesRequest>,
     ) -> RpcResult<v1::CountMailboxesResponse> {
-        let (call, v1::CountMailboxesRequest { read }) = Call::open(request).await?;
+        let (mut call, v1::CountMailboxesRequest { read }) = Call::open(request).await?;
+        let is_readable = call.readable_mailboxes("").await?;
         let node = Arc::clone(&self.node);
-        let count = move |view: &View| status::totals(view, now(&node));
+        let count = move |view: &View| status::totals(view, now(&node), &is_readable);
         let (header, totals) = call.scan(&self.node, &self.searches, read, count).await?;
         Ok(Response::new(v1::CountMailboxesResponse { header: Some(header), totals: totals.map(Into::into) }))
     }
@@ -325,9 +332,10 @@ impl handlers::Mailbox for Mailbox {
         self: Arc<Self>,
         request: Request<v1::ListMailboxActivityRequest>,
     ) -> RpcResult<v1::ListMailboxActivityResponse> {
-        let (_, v1::ListMailboxActivityRequest { prefix }) = Call::open(request).await?;
+        let (mut call, v1::ListMailboxActivityRequest { prefix }) = Call::open(request).await?;
+        let is_readable = call.readable_mailboxes(&prefix).await?;
         self.node.check_leads()?;
-        let mailboxes = list::convert(blocking(|| self.activity(&prefix))?);
+        let mailboxes = list::convert(blocking(|| self.activity(&prefix, is_readable))?);
         Ok(Response::new(v1::ListMailboxActivityResponse { mailboxes }))
     }
 }

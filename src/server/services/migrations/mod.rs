@@ -60,7 +60,7 @@ impl Migrations {
         let author = request.head.principal().to_string();
         let (call, actor, request) = open(request).await?;
         let actor = actor.within(match request.collections().1 {
-            Collections::Owner(owner) | Collections::Collection(owner) => owner,
+            Collections::Owner(owner) | Collections::Listed(owner) | Collections::Collection(owner) => owner,
         })?;
         let actor = super::documents::operations::stamp(self.node.as_ref(), actor);
         let action = into_action(request);

@@ -261,15 +261,16 @@ impl List {
         self.pager.revision()
     }
 
-    /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not issue.
-    pub fn read(&self, view: &View) -> Result<Page<Subscription>> {
+    /// Reads the page, with the subscriptions of the readable mailboxes. Errors: `InvalidArgument` for a cursor that this store did
+    /// not issue.
+    pub fn read(&self, view: &View, is_readable: impl Fn(&str) -> bool) -> Result<Page<Subscription>> {
         let fetch = |start: &[u8], end: Option<&[u8]>, limit| {
             let entries = view.entries(INDEX_SUBSCRIPTION_MAILBOX, start, end, limit)?;
             Ok(entries.into_iter().map(|found| (found.position, found.record_key)).collect())
         };
-        self.pager.read(view, fetch, |_, key: Key| {
+        self.pager.read_filtered(view, fetch, |_, key: Key| {
             let LoadedSubscription { key, subscription, .. } = LoadedSubscription::read(view, key)?;
-            Ok((subscription, key.as_bytes().len()))
+            Ok(is_readable(&subscription.mailbox).then_some((subscription, key.as_bytes().len())))
         })
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use meshstore::{
     Cause, Client, Error,
     client::{
-        AuditFilter, Declaration, Granted, Isolation, Keys, Permission, Principal, Quota, ReadMode, Role, Set, Target,
-        Transaction, Value, Watch,
+        AuditFilter, Declaration, Granted, Isolation, Keys, PageRequest, Permission, Principal, Quota, ReadMode, Role,
+        Set, Target, Transaction, Value, Watch, topology::RegionChange,
     },
     proto::v1::{self, lock_client::LockClient},
 };
@@ -249,6 +249,21 @@ async fn rules_for_some_collections_let_a_caller_list_exactly_those() {
     denied(ada.queries("").await);
     grant(&cluster.admin, "person/ada", "admin collection:shop.*").await;
     ada.queries("").await.unwrap();
+    cluster.nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_of_the_topology_records_its_caller_whatever_author_it_names() {
+    let cluster = Cluster::start(1).await;
+    grant(&cluster.admin, "person/ada", "write topology").await;
+    let topology = cluster.client("person/ada").await.topology().by("person/admin", "");
+    topology.add_region("north", RegionChange::default()).await.unwrap();
+    let history = topology.history(0, PageRequest::default()).await.unwrap().items;
+    assert_eq!(history[0].change.author, "person/ada on behalf of person/admin");
+    let filter = AuditFilter { operation: "change-topology".into(), principal: "ada".into(), ..AuditFilter::default() };
+    let audited = cluster.admin.audit().list_all(&filter).await.unwrap();
+    let records: Vec<_> = audited.iter().map(|one| (one.entry.principal.as_str(), one.entry.revision)).collect();
+    assert_eq!(records, [("person/ada", history[0].revision)]);
     cluster.nodes.stop().await;
 }
 

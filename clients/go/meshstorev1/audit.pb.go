@@ -261,7 +261,7 @@ type ListAuditRequest struct {
 	// Unspecified: all.
 	Outcome AuditOutcome `protobuf:"varint,7,opt,name=outcome,proto3,enum=meshstore.v1.AuditOutcome" json:"outcome,omitempty"`
 	Page    *PageRequest `protobuf:"bytes,8,opt,name=page,proto3" json:"page,omitempty"`
-	// Only operations of this caller, for example `person/ada`. Empty: all.
+	// Only operations of this caller, for example `person/ada`, or of any with this name, for example `ada`. Empty: all.
 	Principal string `protobuf:"bytes,9,opt,name=principal,proto3" json:"principal,omitempty"`
 	// Lists the newest operations first.
 	LastFirst bool `protobuf:"varint,10,opt,name=last_first,json=lastFirst,proto3" json:"last_first,omitempty"`

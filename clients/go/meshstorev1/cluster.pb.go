@@ -1966,7 +1966,7 @@ type StatusResponse struct {
 	// 32 hex digits. Nodes with the same revision and `applied_index` must have the same hash. Empty without `with_hash`.
 	StateHash string    `protobuf:"bytes,15,opt,name=state_hash,json=stateHash,proto3" json:"state_hash,omitempty"`
 	Members   []*Member `protobuf:"bytes,16,rep,name=members,proto3" json:"members,omitempty"`
-	// The size of each internal table that is not empty.
+	// The size of each internal table that is not empty. Only for callers with `read cluster`.
 	Keyspaces []*KeyspaceStatus `protobuf:"bytes,17,rep,name=keyspaces,proto3" json:"keyspaces,omitempty"`
 	// The free space on the disk of this node.
 	Disk *DiskSpace `protobuf:"bytes,18,opt,name=disk,proto3" json:"disk,omitempty"`

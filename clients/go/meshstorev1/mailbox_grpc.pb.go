@@ -60,7 +60,7 @@ type MailboxClient interface {
 	Subscribe(ctx context.Context, in *SubscribeRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Ends a subscription. Messages that have arrived stay. NOT_FOUND, with the resource type `subscription`, if there is none.
 	Unsubscribe(ctx context.Context, in *UnsubscribeRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Lists subscriptions, ordered by mailbox and subject.
+	// Lists the subscriptions of the mailboxes that you may read, ordered by mailbox and subject.
 	ListSubscriptions(ctx context.Context, in *ListSubscriptionsRequest, opts ...grpc.CallOption) (*ListSubscriptionsResponse, error)
 	// Lists the dead letters of a mailbox, in order of arrival. Delete one with `Mesh.DeleteMessage`.
 	ListDeadLetters(ctx context.Context, in *ListDeadLettersRequest, opts ...grpc.CallOption) (*ListDeadLettersResponse, error)
@@ -71,11 +71,13 @@ type MailboxClient interface {
 	Configure(ctx context.Context, in *ConfigureMailboxRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Shows how many messages a mailbox has, and the settings that apply to it. An unused name shows an empty mailbox.
 	Show(ctx context.Context, in *ShowMailboxRequest, opts ...grpc.CallOption) (*ShowMailboxResponse, error)
-	// Lists the mailboxes that have messages, ordered by name.
+	// Lists the mailboxes that have messages and that you may read, ordered by name. PERMISSION_DENIED if you may read no name with
+	// the prefix.
 	List(ctx context.Context, in *ListMailboxesRequest, opts ...grpc.CallOption) (*ListMailboxesResponse, error)
-	// Counts the messages in all mailboxes together. Like a node's status, this is available to every authenticated caller.
+	// Counts the messages in all mailboxes that you may read. PERMISSION_DENIED if you may read none.
 	Count(ctx context.Context, in *CountMailboxesRequest, opts ...grpc.CallOption) (*CountMailboxesResponse, error)
-	// Shows the consumers and rates of the mailboxes that were consumed in the last minute, as the leader has observed them.
+	// Shows the consumers and rates of the mailboxes that you may read and that were consumed in the last minute, as the leader has
+	// observed them.
 	ListActivity(ctx context.Context, in *ListMailboxActivityRequest, opts ...grpc.CallOption) (*ListMailboxActivityResponse, error)
 }
 
@@ -323,7 +325,7 @@ type MailboxServer interface {
 	Subscribe(context.Context, *SubscribeRequest) (*WriteResponse, error)
 	// Ends a subscription. Messages that have arrived stay. NOT_FOUND, with the resource type `subscription`, if there is none.
 	Unsubscribe(context.Context, *UnsubscribeRequest) (*WriteResponse, error)
-	// Lists subscriptions, ordered by mailbox and subject.
+	// Lists the subscriptions of the mailboxes that you may read, ordered by mailbox and subject.
 	ListSubscriptions(context.Context, *ListSubscriptionsRequest) (*ListSubscriptionsResponse, error)
 	// Lists the dead letters of a mailbox, in order of arrival. Delete one with `Mesh.DeleteMessage`.
 	ListDeadLetters(context.Context, *ListDeadLettersRequest) (*ListDeadLettersResponse, error)
@@ -334,11 +336,13 @@ type MailboxServer interface {
 	Configure(context.Context, *ConfigureMailboxRequest) (*WriteResponse, error)
 	// Shows how many messages a mailbox has, and the settings that apply to it. An unused name shows an empty mailbox.
 	Show(context.Context, *ShowMailboxRequest) (*ShowMailboxResponse, error)
-	// Lists the mailboxes that have messages, ordered by name.
+	// Lists the mailboxes that have messages and that you may read, ordered by name. PERMISSION_DENIED if you may read no name with
+	// the prefix.
 	List(context.Context, *ListMailboxesRequest) (*ListMailboxesResponse, error)
-	// Counts the messages in all mailboxes together. Like a node's status, this is available to every authenticated caller.
+	// Counts the messages in all mailboxes that you may read. PERMISSION_DENIED if you may read none.
 	Count(context.Context, *CountMailboxesRequest) (*CountMailboxesResponse, error)
-	// Shows the consumers and rates of the mailboxes that were consumed in the last minute, as the leader has observed them.
+	// Shows the consumers and rates of the mailboxes that you may read and that were consumed in the last minute, as the leader has
+	// observed them.
 	ListActivity(context.Context, *ListMailboxActivityRequest) (*ListMailboxActivityResponse, error)
 	mustEmbedUnimplementedMailboxServer()
 }

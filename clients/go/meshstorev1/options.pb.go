@@ -181,7 +181,7 @@ type CallOptions struct {
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	// The field with the common prefix of the names.
 	Prefix string `protobuf:"bytes,4,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	// The field with the service that owns the collections.
+	// The field with the service that owns the collections of a list. The list shows those for which the caller has the permission.
 	Owner string `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`
 	// `src/server/middleware/required_permissions.rs` defines which resources of the kind the permission must cover.
 	Special bool `protobuf:"varint,6,opt,name=special,proto3" json:"special,omitempty"`

@@ -484,7 +484,8 @@ impl<'v> Draft<'v> {
             operations.extend(mail_moves::record(addresses.values(), &cause));
         }
         operations.push(put_head(&waiting));
-        if operations.len() > limits::LAYER_OPERATIONS {
+        // The audit record is one more operation.
+        if operations.len() >= limits::LAYER_OPERATIONS {
             let rule = format!("must change at most {} items at once", limits::LAYER_OPERATIONS / 2);
             return Err(Error::invalid("topology", "", rule));
         }

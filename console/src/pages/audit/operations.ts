@@ -10,6 +10,7 @@ export const WRITE_OPERATIONS: Record<string, string[]> = {
   Permissions: ['grant-rule', 'revoke-rule', 'put-role', 'delete-role', 'put-quota', 'delete-quota'],
   Users: ['put-user', 'delete-user', 'enable-auth', 'disable-auth'],
   History: ['keep-history', 'drop-history', 'compact-history', 'erase'],
+  Topology: ['change-topology'],
   Migrations: ['migrate', 'undo-migration', 'steer-migration'],
   Registry: ['push', 'create', 'act', 'configure', 'rebuild'],
   etcd: ['etcd-put', 'etcd-delete', 'etcd-txn', 'etcd-import'],
@@ -72,6 +73,7 @@ export function reasonOf({ operation, principal, service, collection, filter }: 
   if (operation.endsWith('-rule')) return { needed: `admin ${grantedResource(filter)}` };
   if (operation === 'erase' || /-(role|user|auth)$/.test(operation)) return { needed: 'admin *' };
   if (operation.startsWith('etcd-')) return { remark: 'It needs a permission for each key that it names.' };
+  if (operation === 'change-topology') return { needed: 'write topology' };
   if (operation.endsWith('-quota')) return { needed: 'admin policy' };
   if (operation.includes('migrat')) return { needed: `${permission} ${collectionsOf(service)}` };
   if (collection.startsWith('registry.') && operation !== 'watch') {

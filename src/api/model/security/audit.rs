@@ -187,7 +187,7 @@ pub struct AuditFilter {
     pub until_ms: Option<u64>,
     /// Operations for this service.
     pub service: String,
-    /// Operations by this caller, such as `person/ada`.
+    /// Operations by this caller, such as `person/ada`, or by any with this name, such as `ada`.
     pub principal: String,
     /// Operations on this collection, by its full name.
     pub collection: String,
@@ -277,10 +277,11 @@ impl AuditFilter {
     pub fn selects(&self, entry: &Entry) -> bool {
         let Self { since_ms, until_ms, service, principal, collection, operation, outcome } = self;
         let matches = |selector: &str, text: &str| selector.is_empty() || selector == text;
+        let name = entry.principal.split_once('/').map(|(_, name)| name);
         since_ms.is_none_or(|since| entry.at_ms >= since)
             && until_ms.is_none_or(|until| entry.at_ms < until)
             && matches(service, &entry.service)
-            && matches(principal, &entry.principal)
+            && (matches(principal, &entry.principal) || name == Some(principal.as_str()))
             && matches(collection, &entry.collection)
             && matches(operation, &entry.operation)
             && outcome.is_none_or(|outcome| outcome == entry.outcome)

@@ -174,7 +174,8 @@ async fn removing_a_node_removes_its_routes(client: &Client) {
     assert_eq!((shown.nodes.len(), shown.routes.len()), (2, 1));
     assert_missing(topology.node(&nodes[0]).await, "node", &nodes[0]);
     let entry = history(&topology, before).await.remove(0);
-    assert_eq!((entry.change.author.as_str(), entry.change.reason.as_str()), ("ops", "it babbles"));
+    assert!(entry.change.author.ends_with("ops"), "{}", entry.change.author);
+    assert_eq!(entry.change.reason, "it babbles");
     assert_eq!(entry.change.edits.len(), 4, "the node and its three routes: {:?}", entry.change.edits);
     assert!(entry.change.edits.iter().all(|edit| edit.before.is_some() && edit.after.is_none()));
     topology.leave_mesh(&mesh_id, &nodes[1]).await.unwrap();

@@ -72,7 +72,7 @@ async fn topology_changes_commit_together_with_other_records(client: &Client) {
         let reported: Vec<HistoryEntry> = history(&outside, revision - 1).await;
         let of_it: Vec<_> = reported.iter().filter(|entry| entry.revision == revision).collect();
         assert_eq!(of_it.len(), 3, "one for each change");
-        assert!(of_it.iter().all(|entry| entry.change.author == "ops" && entry.change.reason == "together"));
+        assert!(of_it.iter().all(|entry| entry.change.author.ends_with("ops") && entry.change.reason == "together"));
         assert_eq!(outside.diff(revision - 1, revision).await.unwrap().len(), 4);
         outside.rollback(revision - 1).await.unwrap();
         assert_missing(outside.mesh(&mesh_id).await, "mesh", &mesh_id);

@@ -164,17 +164,16 @@ fn object(operation: &Audited) -> Json {
 }
 
 fn row(Audited { entry, .. }: &Audited) -> Vec<String> {
-    let cell = |text: &str| output::cell(&output::visible(text));
     vec![
         time(entry.at_ms),
-        cell(&entry.principal),
-        cell(&entry.service),
-        cell(&entry.operation),
-        cell(&entry.collection),
+        output::cell(&entry.principal),
+        output::cell(&entry.service),
+        output::cell(&entry.operation),
+        output::cell(&entry.collection),
         entry.count.to_string(),
         entry.outcome.name().into(),
-        cell(&entry.allowed_by),
-        cell(&entry.filter),
+        output::cell(&entry.allowed_by),
+        output::cell(&entry.filter),
     ]
 }
 
@@ -196,9 +195,7 @@ async fn verify(session: &Session, seal: &str) -> Result<(), Failure> {
         if *dropped > 0 {
             lines.push(format!("{dropped} older operations are no longer kept"));
         }
-        lines.extend(
-            flaws.iter().map(|problem| output::visible(&format!("{}: {}", problem.record, problem.what)).into_owned()),
-        );
+        lines.extend(flaws.iter().map(|problem| format!("{}: {}", problem.record, problem.what)));
         if is_seal_missing {
             lines.push(format!(
                 "seal {seal} was not found: the trail before it was rewritten, or belongs to another cluster"

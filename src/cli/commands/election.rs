@@ -98,7 +98,7 @@ fn lines(holder: Option<&Holder>, waiting: u64) -> String {
         ("value", output::display_bytes(value)),
         ("token", token.to_string()),
         ("lease", lease.to_string()),
-        ("by", output::visible(principal).into_owned()),
+        ("by", principal.to_owned()),
         ("since", output::time(*since_ms)),
         ("waiting", waiting.to_string()),
     ])

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::{
     failure::{CONFLICT, Failure},
-    output::{progress::Waiting, time, visible},
+    output::{progress::Waiting, time},
     session::Session,
 };
 
@@ -149,8 +149,7 @@ async fn report(session: &Session, client: &Client, erasure: &Erasure, locations
     });
     session.out.print(&json, || {
         let subject = format!("What was deleted before revision {} ({})", erasure.revision, time(erasure.at_ms));
-        let indented =
-            |lines: Vec<String>| lines.iter().map(|line| format!("\n  {}", visible(line))).collect::<String>();
+        let indented = |lines: Vec<String>| lines.iter().map(|line| format!("\n  {line}")).collect::<String>();
         match is_complete {
             true => {
                 format!(

@@ -116,9 +116,7 @@ async fn keep_alive_forever(session: &Session, ids: Vec<u64>) -> Failure {
             Ok(shortest) => shortest / 3,
             // Retrying is safe: leases expire by log time, which does not advance without a leader.
             Err(Failure::Api(error)) if is_transient(&error) => {
-                session
-                    .out
-                    .note(&format!("the renewal has failed, trying again: {}", output::visible(&error.to_string())));
+                session.out.note(&format!("the renewal has failed, trying again: {error}"));
                 RETRY_DELAY
             }
             Err(failure) => return failure,
@@ -172,13 +170,13 @@ fn lines(lease: &Lease, keys: &[AttachedKey]) -> String {
         ("time", ttl_text(lease)),
         ("granted", format!("{} (revision {})", output::time(lease.granted_at_ms), lease.create_revision)),
         ("kept", format!("{} (revision {})", output::time(lease.kept_at_ms), lease.mod_revision)),
-        ("by", output::visible(&lease.principal).into_owned()),
+        ("by", lease.principal.clone()),
     ];
-    lines.extend(keys.iter().map(|key| ("attached", output::visible(&key.to_string()).into_owned())));
+    lines.extend(keys.iter().map(|key| ("attached", key.to_string())));
     output::fields(&lines)
 }
 
 fn row(lease: &Lease) -> Vec<String> {
-    let owner = output::cell(&output::visible(&lease.principal));
+    let owner = output::cell(&lease.principal);
     vec![lease.id.to_string(), ttl_text(lease), output::time(lease.granted_at_ms), owner]
 }

@@ -95,12 +95,11 @@ async fn print_waiting_note(out: &Output, lock: &meshstore_client::Lock, subject
         return;
     }
     if let Ok(Ok((Some(holder), waiting))) = tokio::time::timeout(Duration::from_secs(2), lock.show()).await {
-        let principal = output::visible(&holder.principal);
+        let principal = &holder.principal;
         let since = output::time(holder.since_ms);
         let queue = if waiting == 0 { String::new() } else { format!(", behind {waiting} more") };
         out.note(&format!(
-            "waiting for {}{queue}: {principal} holds it since {since}, with lease {}",
-            output::visible(subject),
+            "waiting for {subject}{queue}: {principal} holds it since {since}, with lease {}",
             holder.lease
         ));
     }

@@ -232,7 +232,7 @@ fn summary(entry: &RaftEntry) -> (&'static str, String) {
 
 fn proposal_text(proposal: &RaftProposal) -> String {
     if let Some(entry) = &proposal.entry_json {
-        return format!("application {}", output::visible(entry));
+        return format!("application {entry}");
     }
     if proposal.operations.is_empty() {
         return proposal.action.replace('_', " ");
@@ -345,7 +345,7 @@ fn entry_json(entry: &Entry) -> Value {
 }
 
 fn entry_text(entry: &Entry) -> String {
-    let value = output::visible(entry.stored.value.raw()).into_owned();
+    let value = entry.stored.value.raw().to_owned();
     let mut lines = vec![("index", entry.index.to_string()), ("term", entry.term.to_string()), ("entry", value)];
     lines.extend(output::version_fields(&entry.stored));
     output::fields(&lines)

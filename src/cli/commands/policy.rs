@@ -239,7 +239,7 @@ impl Command {
                     let suffix = if role.is_system { " (built in)" } else { "" };
                     format!("{}{suffix}: {}\n    {}", role.name, role.description, rules(role).join("\n    "))
                 };
-                let text = || output::visible(&roles.iter().map(line).collect::<Vec<_>>().join("\n")).into_owned();
+                let text = || roles.iter().map(line).collect::<Vec<_>>().join("\n");
                 out.print(&Json::from(roles.iter().map(object).collect::<Vec<_>>()), text)
             }
         }
@@ -256,7 +256,7 @@ async fn check_none_omitted(client: &Client, name: &str, rules: &[Rule]) -> Resu
         return Ok(());
     }
     let message = format!("the role {name} would lose {}: give that too, or add --confirm", omitted.join(", "));
-    Err(Failure::Unmet(output::visible(&message).into_owned()))
+    Err(Failure::Unmet(message))
 }
 
 /// When a grant expires, if it does.
@@ -273,14 +273,13 @@ fn object(grant: &PolicyGrant) -> Json {
 }
 
 fn row(grant: &PolicyGrant) -> Vec<String> {
-    let cell = |text: &str| output::cell(&output::visible(text));
     vec![
         grant.to.clone(),
-        cell(&grant.granted.to_string()),
+        output::cell(&grant.granted.to_string()),
         grant.granted_by.clone(),
         time(grant.granted_at_ms),
         until(grant).unwrap_or_default(),
-        cell(&grant.reason),
+        output::cell(&grant.reason),
     ]
 }
 

@@ -148,7 +148,7 @@ fn survey_text(survey: &Survey) -> String {
     let mut parts = vec![table(&columns, rows)];
     let damage = survey.survivors.iter().filter_map(|survivor| {
         let damage = survivor.damage.as_ref()?;
-        Some(format!("{}: {}", survivor.path.display(), output::visible(damage)))
+        Some(format!("{}: {damage}", survivor.path.display()))
     });
     parts.extend(damage);
     match survey.chosen.and_then(|index| survey.survivors.get(index)) {

@@ -8,7 +8,7 @@ use std::{
 use clap::Args;
 use serde_json::json;
 
-use crate::{failure::Failure, output::visible, session::Session};
+use crate::{failure::Failure, session::Session};
 
 #[derive(Args, Debug)]
 #[command(
@@ -33,7 +33,7 @@ impl Studio {
             statuses?;
             return Err(Failure::Failed("no node serves the console; a node's HTTP address says why".into()));
         };
-        session.out.print(&json!({ "url": url }), || visible(url).into_owned())?;
+        session.out.print(&json!({ "url": url }), || url.to_owned())?;
         if self.no_open {
             return Ok(());
         }

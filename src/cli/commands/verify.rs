@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     failure::Failure,
-    output::{self, Output, fields},
+    output::{Output, fields},
 };
 
 #[derive(Args, Debug)]
@@ -55,7 +55,7 @@ fn directory_json(survivor: &Survivor) -> Value {
 fn text(survivor: &Survivor) -> String {
     let state = match &survivor.damage {
         None => "intact".into(),
-        Some(damage) => format!("DAMAGED: {}", output::visible(damage)),
+        Some(damage) => format!("DAMAGED: {damage}"),
     };
     fields(&[
         ("directory", survivor.path.display().to_string()),

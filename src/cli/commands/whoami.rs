@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::{
     failure::Failure,
-    output::{fields, table, time, visible},
+    output::{fields, table, time},
     session::Session,
 };
 
@@ -17,7 +17,7 @@ const GROUPS_OMITTED: &str = "omitted by the issuer, so they give no roles: have
 
 pub(crate) async fn run(session: &Session) -> Result<(), Failure> {
     let caller = session.reader()?.policy().who_am_i().await?;
-    session.out.print(&object(&caller), || visible(&text(&caller)).into_owned())
+    session.out.print(&object(&caller), || text(&caller))
 }
 
 fn object(WhoAmI { identity, held }: &WhoAmI) -> Value {

@@ -140,12 +140,12 @@ pub(crate) fn json(argument: &str) -> Result<String, Failure> {
     if Path::new(&text).is_file() {
         return Err(missing_at_sign(&text));
     }
-    let escaped = output::cell(&output::visible(&text));
+    let shown = output::cell(&text);
     let reason = match text.trim_start().starts_with(['{', '[', '"']) {
         true => describe_error_in(&text, &error),
-        false => format!("write text as '\"{escaped}\"'"),
+        false => format!("write text as '\"{shown}\"'"),
     };
-    Err(Failure::usage(format!("{escaped} is not JSON: {reason}")))
+    Err(Failure::usage(format!("{shown} is not JSON: {reason}")))
 }
 
 /// The JSON of an argument in the notation of mongosh. `subject` names it in errors, such as `filter`.
@@ -242,8 +242,7 @@ fn unreadable(path: &str, error: &dyn Display) -> Failure {
 
 /// The error for a file name that was passed without `@`.
 fn missing_at_sign(path: &str) -> Failure {
-    let escaped = output::visible(path);
-    Failure::usage(format!("{escaped} is the name of a file, not JSON: write @{escaped} to read the file"))
+    Failure::usage(format!("{path} is the name of a file, not JSON: write @{path} to read the file"))
 }
 
 #[cfg(test)]

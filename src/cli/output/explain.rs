@@ -33,7 +33,7 @@ fn lines(explanation: &Explanation, noun: &str) -> String {
         Access::Keys => "a range of the keys".into(),
         Access::Index { name, fields, ranges, ordered } => {
             let order = if *ordered { ", in index order" } else { "" };
-            format!("index {} (fields used: {fields}, ranges: {ranges}){order}", output::visible(name))
+            format!("index {name} (fields used: {fields}, ranges: {ranges}){order}")
         }
     };
     let examined = format!("{noun} examined");
@@ -45,7 +45,7 @@ fn lines(explanation: &Explanation, noun: &str) -> String {
         ("returned", returned.to_string()),
     ];
     if !building.is_empty() {
-        lines.push(("still building", output::visible(&building.join(", ")).into_owned()));
+        lines.push(("still building", building.join(", ")));
     }
     output::fields(&lines)
 }

@@ -20,7 +20,7 @@ use super::{bar, inspect, list};
 use crate::{
     failure::Failure,
     input::pipe,
-    output::{atomic_file::AtomicFile, fields, visible},
+    output::{atomic_file::AtomicFile, fields},
     session::Session,
 };
 
@@ -136,7 +136,7 @@ async fn write_to_location(
     let json = list::description_json(&name, &description);
     session.out.print(&json, || {
         let mut lines = vec![
-            ("backup", visible(&format!("{location}/{name}.backup, {} bytes", description.bytes)).into_owned()),
+            ("backup", format!("{location}/{name}.backup, {} bytes", description.bytes)),
             ("cluster", description.cluster_id.clone()),
             ("revision", format!("{}, log entry {}", description.revision, description.position)),
             ("state hash", description.state_hash.clone()),

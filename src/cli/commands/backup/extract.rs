@@ -17,11 +17,7 @@ use meshstore_platform::Environment;
 use serde_json::json;
 
 use super::{SourceArgs, with_private_dir};
-use crate::{
-    failure::Failure,
-    output::{shell_quote, visible},
-    session::Session,
-};
+use crate::{failure::Failure, output::shell_quote, session::Session};
 
 #[derive(Args, Debug)]
 pub(crate) struct Extract {
@@ -191,7 +187,7 @@ impl<'a> Pages<'a> {
 
 fn print_copied(session: &Session, name: &str, to: &str, written: u64) -> Result<(), Failure> {
     session.out.print(&json!({ "from": name, "to": to, "written": written }), || {
-        format!("copied {written} from {} to {}", visible(name), visible(to))
+        format!("copied {written} from {name} to {to}")
     })
 }
 
@@ -203,7 +199,7 @@ fn print_difference(session: &Session, name: &str, found: &Difference) -> Result
     });
     session.out.print(&json, || {
         let line = |label: &str, keys: &Keys| {
-            let first: Vec<String> = keys.first.iter().map(|key| visible(key).into_owned()).collect();
+            let first = &keys.first;
             let more = if keys.count > first.len() as u64 { ", ..." } else { "" };
             let colon = if first.is_empty() { "" } else { ": " };
             format!("{} {label}{colon}{}{more}", keys.count, first.join(", "))

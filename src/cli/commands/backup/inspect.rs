@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::SourceArgs;
 use crate::{
     failure::Failure,
-    output::{Output, fields, table, visible},
+    output::{Output, fields, table},
 };
 
 pub(super) async fn inspect(out: &Output, source: &SourceArgs) -> Result<(), Failure> {
@@ -41,7 +41,7 @@ pub(super) fn print_contents(
     out.print(&json, || {
         let ids: Vec<String> = members.iter().map(|(id, ..)| id.to_string()).collect();
         let summary = fields(&[
-            ("file", format!("{}, {bytes} bytes, intact", visible(file))),
+            ("file", format!("{file}, {bytes} bytes, intact")),
             ("cluster", format!("{cluster:032x}, nodes {}", ids.join(", "))),
             ("revision", format!("{revision}, log entry {position}")),
             ("state hash", format!("{state_hash:032x}")),

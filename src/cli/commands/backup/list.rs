@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{
     failure::Failure,
-    output::{Output, table, time, visible},
+    output::{Output, table, time},
 };
 
 pub(super) async fn list(out: &Output, location: &str) -> Result<(), Failure> {
@@ -35,7 +35,7 @@ pub(super) async fn list(out: &Output, location: &str) -> Result<(), Failure> {
         table(&["backup", "cluster", "made at", "revision", "records", "bytes", "encrypted"], rows)
     })?;
     // The readable backups are listed even if another one is damaged, or was made by a newer binary.
-    if unreadable.is_empty() { Ok(()) } else { Err(Failure::Failed(visible(&unreadable.join("; ")).into_owned())) }
+    if unreadable.is_empty() { Ok(()) } else { Err(Failure::Failed(unreadable.join("; "))) }
 }
 
 pub(super) fn description_json(name: &Name, description: &Description) -> Value {

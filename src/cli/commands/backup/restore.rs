@@ -15,7 +15,6 @@ use crate::{
     output::{
         Output,
         ownership::{Owner, nearest_existing},
-        visible,
     },
 };
 
@@ -61,10 +60,8 @@ impl Restore {
             let mut lines = vec![
                 format!("Node {node} is the only voter of the new cluster {cluster:032x}."),
                 format!(
-                    "It has the data of cluster {old_cluster:032x} at revision {}, from {}; its own revision is {}.",
-                    contents.revision,
-                    visible(&title),
-                    made.revision
+                    "It has the data of cluster {old_cluster:032x} at revision {}, from {title}; its own revision is {}.",
+                    contents.revision, made.revision
                 ),
             ];
             lines.extend(next_steps(&setup, &config, &made));

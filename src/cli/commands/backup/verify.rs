@@ -8,10 +8,7 @@ use meshstore_server::backup::BackupSource;
 use serde_json::json;
 
 use super::{SourceArgs, read_progress, with_private_dir};
-use crate::{
-    failure::Failure,
-    output::{Output, visible},
-};
+use crate::{failure::Failure, output::Output};
 
 /// How thoroughly a backup is checked.
 pub(super) enum Mode {
@@ -32,7 +29,7 @@ pub(super) async fn verify(out: &Output, source: &SourceArgs, mode: Mode) -> Res
         location.compare(&environment.disk, read_progress())?;
         let message = "unchanged since it was written; pass --identity to check whether it can be restored";
         let json = json!({ "backup": location.title(), "whole": true, "opened": false, "restored": false });
-        return out.print(&json, || format!("{}: {message}", visible(&location.title())));
+        return out.print(&json, || format!("{}: {message}", location.title()));
     }
     let spool_dir = match &mode {
         Mode::Integrity => std::env::temp_dir(),
@@ -55,6 +52,6 @@ pub(super) async fn verify(out: &Output, source: &SourceArgs, mode: Mode) -> Res
     });
     out.print(&json, || {
         let message = if restored { "intact, and test-restored" } else { "intact" };
-        format!("{}: {message}; revision {}, {pairs} pairs, state hash {hash}", visible(&title), contents.revision)
+        format!("{title}: {message}; revision {}, {pairs} pairs, state hash {hash}", contents.revision)
     })
 }

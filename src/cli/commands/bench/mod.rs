@@ -244,7 +244,7 @@ impl Run {
         let mut text = output::table(&columns, rows);
         for result in results {
             for (kind, times) in &result.errors {
-                text.push_str(&format!("\n{} clients: {times} times {}", result.clients, output::visible(kind)));
+                text.push_str(&format!("\n{} clients: {times} times {}", result.clients, kind));
             }
         }
         text

@@ -17,9 +17,7 @@ use crate::{
         sort_order::{format_fields, parse_fields},
         {self},
     },
-    output::{
-        progress, {self},
-    },
+    output::progress,
     session::Session,
 };
 
@@ -173,10 +171,10 @@ pub(super) fn index_changes<'s>(
     dropped: &[String],
     before: impl Fn(&str) -> Option<&'s IndexSpec>,
 ) -> Vec<String> {
-    let line = |sign: &str, name: &String| format!("{sign} index {}", output::visible(name));
+    let line = |sign: &str, name: &String| format!("{sign} index {name}");
     let replaced = |name: &String| {
         let previous = before(name).map(|spec| format!(" (was '{}')", format_index(spec))).unwrap_or_default();
-        format!("{} is rebuilt, because its declaration has changed{}", line("~", name), output::visible(&previous))
+        format!("{} is rebuilt, because its declaration has changed{previous}", line("~", name))
     };
     let removed = dropped.iter().filter(|name| !added.contains(name)).map(|name| line("-", name));
     let new = added.iter().map(|name| if dropped.contains(name) { replaced(name) } else { line("+", name) });

@@ -102,12 +102,12 @@ fn grant_row(grant: &Grant) -> Vec<String> {
         ms => format!("{} s", ms / 1_000),
     };
     vec![
-        output::cell(&output::visible(&grant.service)),
+        output::cell(&grant.service),
         grant.permission.to_string(),
         time(grant.granted_at_ms),
-        output::cell(&output::visible(&grant.granted_by)),
+        output::cell(&grant.granted_by),
         duration,
-        output::cell(&output::visible(&grant.reason)),
+        output::cell(&grant.reason),
     ]
 }
 
@@ -121,11 +121,11 @@ fn request(request: &AccessRequest) -> Json {
 
 fn request_row(request: &AccessRequest) -> Vec<String> {
     vec![
-        output::cell(&output::visible(&request.collection)),
-        output::cell(&output::visible(&request.service)),
+        output::cell(&request.collection),
+        output::cell(&request.service),
         request.permission.to_string(),
         time(request.at_ms),
-        output::cell(&output::visible(&request.denied_by)),
-        output::cell(&output::visible(&request.reason)),
+        output::cell(&request.denied_by),
+        output::cell(&request.reason),
     ]
 }

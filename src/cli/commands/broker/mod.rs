@@ -251,7 +251,7 @@ fn applied_lines(applied: &AppliedManifest, dry_run: bool) -> String {
         lines.push(format!("  {permission} access to {collection}: {text}"));
     }
     lines.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
-    output::visible(&lines.join("\n")).into_owned()
+    lines.join("\n")
 }
 
 fn index_object(index: &CollectionIndex) -> Json {
@@ -299,14 +299,14 @@ fn limits_text(settings: &CollectionSettings) -> String {
 fn lines(collection: &Collection) -> String {
     let Collection { name, owner, description, schema_hint, schema, settings, indexes, .. } = collection;
     let mut lines = vec![
-        ("name", output::visible(name).into_owned()),
-        ("owner", output::visible(owner).into_owned()),
+        ("name", name.to_owned()),
+        ("owner", owner.to_owned()),
         ("documents", format!("{} ({} bytes)", collection.documents, collection.bytes)),
         ("limits", limits_text(settings)),
     ];
     for (label, text) in [("description", description), ("schema hint", schema_hint), ("schema", schema)] {
         if !text.is_empty() {
-            lines.push((label, output::visible(text).into_owned()));
+            lines.push((label, text.to_owned()));
         }
     }
     for CollectionIndex { spec, state, built } in indexes {
@@ -319,7 +319,7 @@ fn lines(collection: &Collection) -> String {
         let filter = if spec.filter.is_empty() { String::new() } else { format!("where {}, ", spec.filter) };
         let words = spec.text.as_ref().map_or(String::new(), |text| format!("{} text, ", text.language));
         let text = format!("{} on {} ({unique}{filter}{words}{state})", spec.name, format_fields(&spec.fields));
-        lines.push(("index", output::visible(&text).into_owned()));
+        lines.push(("index", text));
     }
     lines.push(("created", format!("{} (revision {})", time(collection.created_at_ms), collection.create_revision)));
     output::fields(&lines)
@@ -327,7 +327,7 @@ fn lines(collection: &Collection) -> String {
 
 fn row(collection: &Collection) -> Vec<String> {
     vec![
-        output::cell(&output::visible(&collection.name)),
+        output::cell(&collection.name),
         collection.documents.to_string(),
         collection.bytes.to_string(),
         collection.indexes.len().to_string(),

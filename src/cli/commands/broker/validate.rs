@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::{
     failure::Failure,
-    output::{cell, table, visible},
+    output::{cell, table},
     session::Session,
 };
 
@@ -22,14 +22,11 @@ pub(super) async fn run(session: &Session, documents: &Documents) -> Result<(), 
         .iter()
         .map(|violation| json!({ "id": violation.id, "field": violation.field, "rule": violation.rule }));
     let json = json!({ "checked": checked, "misfits": items.collect::<Vec<_>>() });
-    let escape = |text: &str| cell(&visible(text));
     session.out.print(&json, || match violations.is_empty() {
         true => format!("all {checked} documents fit"),
         false => table(
             &["id", "field", "what is wrong"],
-            violations
-                .iter()
-                .map(|violation| vec![escape(&violation.id), escape(&violation.field), escape(&violation.rule)]),
+            violations.iter().map(|violation| vec![cell(&violation.id), cell(&violation.field), cell(&violation.rule)]),
         ),
     })?;
     if violations.is_empty() { Ok(()) } else { Err(Failure::Exit(crate::failure::CONFLICT)) }

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     failure::Failure,
     input::sort_order::format_fields,
-    output::{Output, cell, table, time, visible},
+    output::{Output, cell, table, time},
     session::Session,
 };
 
@@ -100,24 +100,20 @@ impl Analysis {
         if *forgotten > 0 {
             parts.push(format!("{forgotten} other shapes were used so rarely that their statistics were dropped"));
         }
-        let missing = unreachable.iter().map(|(address, error)| {
-            visible(&format!("{address} does not respond, so its queries are missing here: {error}")).into_owned()
-        });
+        let missing = unreachable
+            .iter()
+            .map(|(address, error)| format!("{address} does not respond, so its queries are missing here: {error}"));
         parts.extend(missing);
         if !self.sizes.is_empty() {
             let columns = ["collection", "documents", "bytes", "growth per day", "growth per week", "kept"];
             parts.push(format!("Collections\n{}", table(&columns, self.sizes.iter().map(size_row))));
         }
         if !self.unused.is_empty() {
-            let row = |usage: &UnusedIndex| {
-                vec![cell(&visible(&usage.collection)), cell(&visible(&usage.index)), time(usage.since_ms)]
-            };
+            let row = |usage: &UnusedIndex| vec![cell(&usage.collection), cell(&usage.index), time(usage.since_ms)];
             let columns = ["collection", "index", "since"];
             parts.push(format!("Indexes that no query has used\n{}", table(&columns, self.unused.iter().map(row))));
         }
-        let suggestion = |Suggestion { description, command }: &Suggestion| {
-            format!("* {}\n  {}", visible(description), visible(command))
-        };
+        let suggestion = |Suggestion { description, command }: &Suggestion| format!("* {description}\n  {command}");
         let suggestions: Vec<String> = self.suggestions.iter().map(suggestion).collect();
         parts.push(match suggestions.is_empty() {
             true => "Nothing to suggest".into(),
@@ -154,15 +150,15 @@ fn row(usage: &ShapeUse) -> Vec<String> {
         returned => (usage.examined / returned).to_string(),
     };
     vec![
-        cell(&visible(&format!("{} {}", shape.operation, shape.collection))),
-        cell(&visible(&shape.filter)),
-        cell(&visible(&shape.sort)),
+        cell(&format!("{} {}", shape.operation, shape.collection)),
+        cell(&shape.filter),
+        cell(&shape.sort),
         times.calls().to_string(),
         format_duration(times.mean_us()),
         format_duration(times.p99_us()),
         format_duration(times.max_us),
         examined,
-        cell(&visible(&access_path(usage))),
+        cell(&access_path(usage)),
     ]
 }
 
@@ -200,7 +196,7 @@ fn size_row(size: &CollectionSize) -> Vec<String> {
         }
     };
     vec![
-        cell(&visible(&size.collection.name)),
+        cell(&size.collection.name),
         group_digits(size.collection.documents),
         group_digits(size.collection.bytes),
         growth(&size.day_ago, DAY_MS),

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     failure::Failure,
     input,
-    output::{cell, table, visible},
+    output::{cell, table},
     session::Session,
 };
 
@@ -57,14 +57,13 @@ pub(super) async fn validate(session: &Session, service: &str) -> Result<(), Fai
     let Validation { checked, violations } = validate_documents(&session.reader()?.broker(service), service).await?;
     let item = |(collection, entry): &(String, Misfit)| json!({ "collection": collection, "id": entry.id, "field": entry.field, "rule": entry.rule });
     let json = json!({ "checked": checked, "misfits": violations.iter().map(item).collect::<Vec<_>>() });
-    let escape = |text: &str| cell(&visible(text));
     session.out.print(&json, || match violations.is_empty() {
         true => format!("all {checked} documents fit"),
         false => table(
             &["collection", "id", "field", "what is wrong"],
             violations
                 .iter()
-                .map(|(name, entry)| vec![escape(name), escape(&entry.id), escape(&entry.field), escape(&entry.rule)]),
+                .map(|(name, entry)| vec![cell(name), cell(&entry.id), cell(&entry.field), cell(&entry.rule)]),
         ),
     })?;
     if violations.is_empty() { Ok(()) } else { Err(Failure::Exit(CHECK_FAILED)) }
@@ -81,7 +80,7 @@ impl Check {
         let Self { name, problems } = self;
         let mark = if problems.is_empty() { "ok " } else { "NOT" };
         let mut lines = vec![format!("{mark}  {name}")];
-        lines.extend(problems.iter().take(MAX_LISTED_PROBLEMS).map(|problem| format!("       {}", visible(problem))));
+        lines.extend(problems.iter().take(MAX_LISTED_PROBLEMS).map(|problem| format!("       {problem}")));
         if problems.len() > MAX_LISTED_PROBLEMS {
             lines.push(format!("       and {} more (all with --json)", problems.len() - MAX_LISTED_PROBLEMS));
         }

@@ -5,7 +5,7 @@ use meshstore_client::Broker;
 use meshstore_domain::documents::migration::losses::Risk;
 use serde_json::{Value, json};
 
-use crate::{failure::Failure, output::visible, session::Session};
+use crate::{failure::Failure, session::Session};
 
 /// A risk that matches at least one document, or whose documents could not be counted.
 pub(super) struct Loss {
@@ -25,7 +25,7 @@ impl Loss {
     }
 
     fn line(&self) -> String {
-        visible(&format!("{}: {}", self.title, self.message())).into_owned()
+        format!("{}: {}", self.title, self.message())
     }
 
     pub(super) fn json(&self) -> Value {

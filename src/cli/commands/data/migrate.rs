@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     failure::Failure,
-    output::{cell, table, time, visible},
+    output::{cell, table, time},
     session::Session,
 };
 
@@ -106,13 +106,13 @@ fn json(summaries: &[Summary], dry_run: bool) -> Value {
 
 /// A human-readable description of a migration.
 fn summary_text(summary: &Summary, verb: &str) -> String {
-    let mut text = format!("{verb} {} {}", summary.version, visible(&summary.name));
+    let mut text = format!("{verb} {} {}", summary.version, summary.name);
     if summary.documents > 0 {
         text.push_str(&format!(" ({} documents)", summary.documents));
     }
     for Planned { change, breaking } in &summary.changes {
         let mark = if *breaking { "  (breaking)" } else { "" };
-        text.push_str(&format!("\n  {}{mark}", visible(change)));
+        text.push_str(&format!("\n  {change}{mark}"));
     }
     text
 }
@@ -207,7 +207,7 @@ pub(super) async fn up(
         (false, true) => {
             let missing = match directory.exists() {
                 true => String::new(),
-                false => format!(", and there is no directory {}", visible(&directory.to_string_lossy())),
+                false => format!(", and there is no directory {}", directory.display()),
             };
             session.out.line(&format!("nothing to do: {service} is at version {after}{missing}"))
         }
@@ -296,20 +296,20 @@ pub(super) async fn status(session: &Session, service: &str, directory: &Path) -
             "version": migration.version, "name": migration.name, "state": state_name(migration), "by": migration.author, "begun_at": time(migration.begun_at_ms),
             "changed_at": time(migration.changed_at_ms), "failed": migration.failed, "file_changed": changed, "done": done, "documents": documents,
         }));
-        let name = cell(&visible(&migration.name));
+        let name = cell(&migration.name);
         let at = time(migration.changed_at_ms);
         rows.push(vec![
             migration.version.to_string(),
             name,
             state_name(migration).into(),
             at,
-            cell(&visible(&migration.author)),
-            visible(&note).into_owned(),
+            cell(&migration.author),
+            note,
         ]);
     }
     for file in files.iter().filter(|file| !started.iter().any(|migration| migration.version == file.version)) {
         items.push(json!({ "version": file.version, "name": file.name, "state": "waiting" }));
-        let name = cell(&visible(&file.name));
+        let name = cell(&file.name);
         rows.push(vec![file.version.to_string(), name, "waiting".into(), String::new(), String::new(), String::new()]);
     }
     session.out.print(&json!({ "service": service, "migrations": items }), || match rows.is_empty() {

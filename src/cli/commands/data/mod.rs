@@ -18,7 +18,7 @@ use clap::{Args, Subcommand};
 use meshstore_client::Migrations;
 
 use self::types::{Language, Print};
-use crate::{failure::Failure, output, session::Session};
+use crate::{failure::Failure, session::Session};
 
 /// The arguments of `meshstore data`.
 #[derive(Args, Debug)]
@@ -55,7 +55,7 @@ impl Directory {
     fn existing(&self) -> Result<&Path, Failure> {
         match &self.dir {
             Some(dir) if !dir.exists() => {
-                let display_path = output::visible(&dir.to_string_lossy()).into_owned();
+                let display_path = dir.to_string_lossy();
                 Err(Failure::usage(format!("--dir: there is no directory {display_path}")))
             }
             _ => Ok(self.path()),

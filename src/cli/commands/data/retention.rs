@@ -7,12 +7,7 @@ use meshstore_api::model::millis;
 use meshstore_client::{DocumentRetention, DocumentRetentionChange, Documents, RetentionStatus, Written};
 use serde_json::{Value as Json, json};
 
-use crate::{
-    failure::Failure,
-    input::options,
-    output::{fields, visible},
-    session::Session,
-};
+use crate::{failure::Failure, input::options, output::fields, session::Session};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -123,19 +118,19 @@ fn lines(retained: &RetentionStatus) -> String {
     let since = if field.is_empty() { "they were inserted".into() } else { format!("the date in {field}") };
     let action = if *archive { "archived and deleted" } else { "deleted" };
     let mut lines = vec![
-        ("collection", visible(collection).into_owned()),
-        ("documents", format!("{action} {} after {}", format_age(*after_ms), visible(&since))),
+        ("collection", collection.to_owned()),
+        ("documents", format!("{action} {} after {since}", format_age(*after_ms))),
         ("deleted", format!("{deleted}, {archived} of them archived")),
     ];
     if *held > 0 {
-        let example = if held_by.is_empty() { String::new() } else { format!(", for example: {}", visible(held_by)) };
+        let example = if held_by.is_empty() { String::new() } else { format!(", for example: {held_by}") };
         lines.push(("held", format!("{held} stay because other documents refer to them{example}")));
     }
     if *undated > 0 {
-        lines.push(("undated", format!("{undated} stay because there is no date in {}", visible(field))));
+        lines.push(("undated", format!("{undated} stay because there is no date in {field}")));
     }
     if !problem.is_empty() {
-        lines.push(("problem", visible(problem).into_owned()));
+        lines.push(("problem", problem.to_owned()));
     }
     fields(&lines)
 }

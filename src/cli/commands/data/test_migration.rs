@@ -18,7 +18,7 @@ use super::{
 use crate::{
     commands::backup::{fetch_to_file, with_private_dir},
     failure::Failure,
-    output::{parsed, visible},
+    output::parsed,
     session::Session,
 };
 
@@ -102,7 +102,7 @@ async fn test_all(
             wait_for_completion(migrations, file.version, false).await
         };
         let documents = apply(&migrations).await.map_err(|cause| step_failure(file, "applying it", cause))?;
-        let mut text = format!("{} {}: applied ({documents} documents)", file.version, visible(&file.name));
+        let mut text = format!("{} {}: applied ({documents} documents)", file.version, file.name);
         let mut not_restored = Vec::new();
         if let Down::Changes(_) = file.migration.down {
             let undo = async |migrations: &Migrations| {
@@ -114,7 +114,7 @@ async fn test_all(
             text.push_str(&match not_restored.as_slice() {
                 [] => "; undone, with all data as before; applied again".into(),
                 some => {
-                    let named: Vec<_> = some.iter().take(MAX_LISTED).map(|name| visible(name)).collect();
+                    let named: Vec<_> = some.iter().take(MAX_LISTED).map(String::as_str).collect();
                     format!("; undone, but {} not as before: {}; applied again", some.len(), named.join(", "))
                 }
             });

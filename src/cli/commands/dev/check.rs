@@ -23,7 +23,7 @@ use super::{NodesArgs, ScheduleArgs, start::print_events};
 use crate::{
     failure::{CONFLICT, Failure},
     input::options::duration,
-    output::{Output, shell_quote, table, visible},
+    output::{Output, shell_quote, table},
     signals::Signals,
 };
 
@@ -226,7 +226,7 @@ fn print(out: &Output, report: &Report, seed: u64, directory: &Path) -> Result<(
     out.print(&json, || {
         let workloads =
             table(&["workload", "verdict", "succeeded", "failed", "unknown"], report.histories.iter().map(row));
-        let reason = verdict.why().map(|reason| format!("{}\n\n", visible(reason))).unwrap_or_default();
+        let reason = verdict.why().map(|reason| format!("{reason}\n\n")).unwrap_or_default();
         let progress = report.progress.as_ref().map(|progress| format!("progress: {progress}\n")).unwrap_or_default();
         format!("\n{workloads}\n\n{reason}{progress}report: {page}\n{}", verdict.word())
     })?;

@@ -2,7 +2,7 @@
 
 use meshstore_dev::{Event, NodeStatus, Status};
 
-use crate::output::{fields, shell_quote, table, visible};
+use crate::output::{fields, shell_quote, table};
 
 pub(super) fn status(status: &Status) -> String {
     let row =
@@ -17,7 +17,7 @@ pub(super) fn status(status: &Status) -> String {
 /// The message printed when a cluster is ready.
 pub(super) fn welcome(started: &Status, is_detached: bool) -> String {
     let problems = started.timeline.iter().filter(|event| event.is_problem);
-    let warnings: String = problems.map(|event| format!("warning: {}\n\n", visible(&event.what))).collect();
+    let warnings: String = problems.map(|event| format!("warning: {}\n\n", event.what)).collect();
     let prompt = if is_detached { "Try" } else { "Ctrl-C stops it. In another shell, try" };
     let victim = if started.nodes.len() > 1 { "leader" } else { "clients" };
     format!(
@@ -44,5 +44,5 @@ pub(super) fn timeline(events: &[Event]) -> String {
 
 pub(super) fn event(event: &Event) -> String {
     let command = event.command.as_deref().unwrap_or(if event.is_problem { "PROBLEM" } else { "" });
-    format!("{:7.2} s  {command:<36}  {}", event.at_ms as f64 / 1e3, visible(&event.what))
+    format!("{:7.2} s  {command:<36}  {}", event.at_ms as f64 / 1e3, event.what)
 }

@@ -326,7 +326,7 @@ impl Doc {
                 let values =
                     read_at(target, at).await?.distinct_text(&field, input::mongosh("filter", &filter)?).await?;
                 let parsed: Vec<Json> = values.iter().map(|value| output::parsed(value)).collect();
-                session.out.print(&json!({ "values": parsed }), || output::visible(&values.join("\n")).into_owned())
+                session.out.print(&json!({ "values": parsed }), || values.join("\n"))
             }
             Command::Aggregate { target, aggregate, at } => {
                 aggregate.run(&session.out, &read_at(target, at).await?).await
@@ -375,7 +375,7 @@ async fn update(
     let json = json!({ "matched": matched, "modified": modified, "upserted_id": upserted_id });
     session.out.print(&json, || match upserted_id.as_str() {
         "" => format!("{matched} matched, {modified} changed"),
-        id => format!("none matched, so {} was inserted", output::visible(id)),
+        id => format!("none matched, so {id} was inserted"),
     })
 }
 
@@ -412,9 +412,9 @@ pub(crate) fn object(document: &Document) -> Json {
 fn lines_of(document: &Document) -> String {
     let Document { id, json, created_at_ms, updated_at_ms, revision, version, owner, .. } = document;
     output::fields(&[
-        ("id", output::visible(id).into_owned()),
-        ("document", output::visible(json).into_owned()),
-        ("owner", output::visible(owner).into_owned()),
+        ("id", id.to_owned()),
+        ("document", json.to_owned()),
+        ("owner", owner.to_owned()),
         ("created", time(*created_at_ms)),
         ("changed", format!("{} (revision {revision}, version {version})", time(*updated_at_ms))),
     ])
@@ -422,9 +422,9 @@ fn lines_of(document: &Document) -> String {
 
 fn row(document: &Document) -> Vec<String> {
     vec![
-        output::cell(&output::visible(&document.id)),
-        output::cell(&output::visible(&document.json)),
+        output::cell(&document.id),
+        output::cell(&document.json),
         time(document.updated_at_ms),
-        output::cell(&output::visible(&document.owner)),
+        output::cell(&document.owner),
     ]
 }

@@ -26,12 +26,7 @@ use super::{
         TlsEndpoint, {self},
     },
 };
-use crate::{
-    commands::status::waiting_reason,
-    failure::Failure,
-    output::{time, visible},
-    session::Session,
-};
+use crate::{commands::status::waiting_reason, failure::Failure, output::time, session::Session};
 
 /// The status and diagnostics of a node that responded.
 struct NodeReport {
@@ -172,8 +167,7 @@ fn unreachable_failure(responses: &Responses) -> Failure {
     }
     let reasons: String = errors().map(|(address, error)| format!("  {address}: {}\n", reason(error))).collect();
     Failure::Unavailable(format!(
-        "no node responds:\n{}`meshstore doctor machine` checks a machine whose node does not start",
-        visible(&reasons)
+        "no node responds:\n{reasons}`meshstore doctor machine` checks a machine whose node does not start"
     ))
 }
 

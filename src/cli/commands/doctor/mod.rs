@@ -19,7 +19,6 @@ use serde_json::json;
 use super::serve::Setup;
 use crate::{
     failure::{CONFLICT, Failure},
-    output::visible,
     session::Session,
 };
 
@@ -124,7 +123,7 @@ impl Doctor {
 fn text(findings: &[Finding]) -> String {
     let mut text = String::new();
     for Finding { topic, level, observation, advice, .. } in findings {
-        let _ = writeln!(text, "{:8} {topic:12} {}", level.name(), visible(observation));
+        let _ = writeln!(text, "{:8} {topic:12} {observation}", level.name());
         if !advice.is_empty() {
             let _ = writeln!(text, "{:21} -> {advice}", "");
         }

@@ -11,11 +11,7 @@ use meshstore_client::Client;
 use serde_json::{Value, json};
 
 pub(super) use self::key_file::KeyFileArgs;
-use crate::{
-    failure::Failure,
-    output::{progress::Waiting, visible},
-    session::Session,
-};
+use crate::{failure::Failure, output::progress::Waiting, session::Session};
 
 /// How often progress is polled. Nodes do not stream it.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -122,8 +118,7 @@ async fn rotate(session: &Session, only_node: Option<u64>, new_key_ids: &[String
             "node {} found no new key, and still needs the key {}: keep the old keys. Put the new key first in its key file \
              or key service, or restart it if you have changed [encryption], and try again. If that is the new key, say so \
              with --key-id",
-            node.node_id,
-            visible(&node.status.key_id)
+            node.node_id, node.status.key_id
         )));
     }
     for node in rotated.iter().filter(|node| !node.has_changed) {
@@ -204,7 +199,7 @@ pub(super) fn describe(node: u64, status: Option<&EncryptionStatus>) -> String {
         parts.push(format!("not counting {}", status.set_aside.join(" and ")));
     }
     parts.extend(status.rotation.as_ref().map(|stage| format!("and is rotating: {stage}")));
-    visible(&parts.join(", ")).into_owned()
+    parts.join(", ")
 }
 
 pub(super) fn status_json(status: &EncryptionStatus) -> Value {

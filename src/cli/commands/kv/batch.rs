@@ -77,7 +77,7 @@ impl SetMany {
         let row = |result: &meshstore_client::SetResult| {
             let outcome =
                 if result.error.is_empty() { format!("version {}", result.version) } else { result.error.clone() };
-            vec![output::cell(&output::visible(&result.key)), output::visible(&outcome).into_owned()]
+            vec![output::cell(&result.key), outcome]
         };
         let rows = results.iter().map(row).collect();
         session.out.list(&["key", "result"], List { items, rows, ..List::default() })?;
@@ -122,7 +122,7 @@ pub(super) async fn get(session: &Session, target: &NamespaceArg, keys: Vec<Stri
         let rows: Vec<_> = entries.iter().map(render::row).collect();
         let mut text = if rows.is_empty() { "none".into() } else { output::table(&render::COLUMNS, rows) };
         if !missing.is_empty() {
-            text.push_str(&format!("\n\nnot found: {}", output::visible(&missing.join(", "))));
+            text.push_str(&format!("\n\nnot found: {}", missing.join(", ")));
         }
         text
     })
@@ -147,7 +147,7 @@ pub(super) async fn delete(
             (false, "") => "there was nothing to delete",
             (false, error) => error,
         };
-        vec![output::cell(&output::visible(&result.key)), output::visible(outcome).into_owned()]
+        vec![output::cell(&result.key), outcome.to_owned()]
     };
     let items = results.iter().map(item).collect();
     let rows = results.iter().map(row).collect();

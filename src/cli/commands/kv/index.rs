@@ -81,5 +81,5 @@ pub(super) fn state(index: &Index) -> String {
 
 fn row(index: &Index) -> Vec<String> {
     let fields = sort_order::format_fields(&index.fields);
-    vec![output::cell(&output::visible(&index.name)), output::cell(&output::visible(&fields)), state(index)]
+    vec![output::cell(&index.name), output::cell(&fields), state(index)]
 }

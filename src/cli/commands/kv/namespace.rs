@@ -169,15 +169,15 @@ fn limits_text(settings: &NamespaceSettings) -> String {
 fn lines(namespace: &Namespace) -> String {
     let Namespace { name, settings, metadata, entries, bytes, indexes } = namespace;
     let mut lines = vec![
-        ("name", output::visible(name).into_owned()),
+        ("name", name.to_owned()),
         ("values", format!("{entries} ({bytes} bytes)")),
         ("limits", limits_text(settings)),
         ("history", format!("{} older versions", settings.history)),
-        ("metadata", output::visible(&metadata.value).into_owned()),
+        ("metadata", metadata.value.clone()),
     ];
     for index in indexes {
-        let fields = output::visible(&sort_order::format_fields(&index.fields)).into_owned();
-        lines.push(("index", format!("{} on {fields} ({})", output::visible(&index.name), index::state(index))));
+        let fields = sort_order::format_fields(&index.fields);
+        lines.push(("index", format!("{} on {fields} ({})", index.name, index::state(index))));
     }
     if metadata.version > 0 {
         lines.push((
@@ -194,7 +194,7 @@ fn lines(namespace: &Namespace) -> String {
 
 fn row(namespace: &Namespace) -> Vec<String> {
     vec![
-        output::cell(&output::visible(&namespace.name)),
+        output::cell(&namespace.name),
         namespace.entries.to_string(),
         namespace.bytes.to_string(),
         namespace.settings.history.to_string(),

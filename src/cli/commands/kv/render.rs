@@ -50,7 +50,7 @@ pub(super) fn metadata(metadata: &Metadata) -> Map<String, Json> {
 
 /// A value with its metadata, as text.
 pub(super) fn lines(entry: &Entry) -> String {
-    let mut lines = vec![("key", output::visible(&entry.key).into_owned()), ("value", value(&entry.value))];
+    let mut lines = vec![("key", entry.key.clone()), ("value", value(&entry.value))];
     lines.extend(metadata_lines(&entry.metadata));
     output::fields(&lines)
 }
@@ -71,14 +71,14 @@ pub(super) fn metadata_lines(metadata: &Metadata) -> Vec<(&'static str, String)>
         ("version", version),
         ("created", format!("{} ({})", time(metadata.created_at_ms), output::revision(metadata.create_revision))),
         ("updated", format!("{} ({})", time(metadata.updated_at_ms), output::revision(updated))),
-        ("by", output::visible(&metadata.principal).into_owned()),
+        ("by", metadata.principal.clone()),
     ];
     if let Some(lease) = metadata.lease {
         lines.push(("lease", lease.to_string()));
     }
     if let Some(attributes) = metadata.attributes.as_ref().filter(|_| metadata.attributes_revision > 0) {
         let revision = output::revision(metadata.attributes_revision);
-        lines.push(("metadata", format!("{} ({revision})", output::visible(attributes))));
+        lines.push(("metadata", format!("{attributes} ({revision})")));
     }
     lines
 }
@@ -110,7 +110,7 @@ pub(super) fn history(session: &Session, versions: &[Version]) -> Result<(), Fai
             metadata.version.to_string(),
             output::cell(&value(found)),
             time(metadata.updated_at_ms),
-            output::cell(&output::visible(&metadata.principal)),
+            output::cell(&metadata.principal),
         ],
         Version::Deleted { revision, at_ms } => {
             vec![revision.to_string(), String::new(), "(deleted)".into(), time(*at_ms), String::new()]

@@ -183,7 +183,12 @@ fn dead_letter_object(DeadLetter { stored, delivery_count, reason }: &DeadLetter
 }
 
 fn dead_letter_row(DeadLetter { stored, delivery_count, reason }: &DeadLetter) -> Vec<String> {
-    let cell = |text: &str| output::cell(&output::visible(text));
     let content = output::cell(&message::content::display(&stored.value));
-    vec![cell(&stored.value.id), cell(&stored.value.from), delivery_count.to_string(), cell(reason), content]
+    vec![
+        output::cell(&stored.value.id),
+        output::cell(&stored.value.from),
+        delivery_count.to_string(),
+        output::cell(reason),
+        content,
+    ]
 }

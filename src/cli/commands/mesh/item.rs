@@ -8,11 +8,7 @@ use meshstore_client::topology::{
 use serde_json::json;
 
 use super::{Attribution, address, policy, port, render, status, writer};
-use crate::{
-    failure::Failure,
-    output::{self, List},
-    session::Session,
-};
+use crate::{failure::Failure, output::List, session::Session};
 
 /// The options for a changed node.
 #[derive(Args, Debug)]
@@ -294,7 +290,7 @@ impl Item {
                 };
                 let json = json!({ "storage_node": storage_node, "node_id": id, "node": name });
                 session.out.print(&json, || match &name {
-                    Some(name) => format!("storage node {storage_node} belongs to {}", output::visible(name)),
+                    Some(name) => format!("storage node {storage_node} belongs to {name}"),
                     None => format!("storage node {storage_node} does not belong to a node of a mesh"),
                 })
             }

@@ -97,7 +97,7 @@ impl PathArgs {
             if lines.is_empty() { "the mesh has no other node".into() } else { lines.join("\n") }
         })?;
         if !self.assume_up && !session.out.json && !graph.is_present(&self.from) {
-            let from = output::visible(&self.from);
+            let from = &self.from;
             session.out.note(&format!("{from} is not present; --assume-up uses the mesh as it is configured"));
         }
         if self.to.is_some() && paths.is_empty() { Err(Failure::Exit(NOT_FOUND)) } else { Ok(()) }
@@ -138,7 +138,7 @@ fn add_failure(graph: &Graph, text: &str, options: &mut PathOptions) -> Result<(
 }
 
 fn names(names: &[impl AsRef<str>], separator: &str) -> String {
-    names.iter().map(|name| output::visible(name.as_ref())).collect::<Vec<_>>().join(separator)
+    names.iter().map(AsRef::as_ref).collect::<Vec<_>>().join(separator)
 }
 
 fn row(path: &Path, metric: Metric) -> Vec<String> {

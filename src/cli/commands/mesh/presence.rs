@@ -146,7 +146,7 @@ pub(crate) fn item_json(item: &GraphItem) -> Value {
 
 /// An item of a graph in a few words, for `watch graph`.
 pub(crate) fn item_text(item: &GraphItem) -> String {
-    let text = match item {
+    match item {
         GraphItem::Node(node) => format!("{} {}", node.name, node.status),
         GraphItem::Route(route) => format!("{} -> {} cost {}", route.source_node_id, route.target_node_id, route.cost),
         GraphItem::Presence(presence) => format!("{} is present with token {}", presence.node_name, presence.token),
@@ -154,8 +154,7 @@ pub(crate) fn item_text(item: &GraphItem) -> String {
             let report = |(peer, link): (&String, &Link)| format!("{peer} {}", if link.up { "up" } else { "down" });
             links.iter().map(report).collect::<Vec<_>>().join(", ")
         }
-    };
-    output::visible(&text).into_owned()
+    }
 }
 
 pub(super) fn failures_json(failures: &[ApplyFailure]) -> Value {

@@ -115,9 +115,9 @@ pub(super) fn topology_json(topology: &MeshTopology) -> Value {
 pub(super) fn topology_text(topology: &MeshTopology) -> String {
     let MeshTopology { mesh, nodes, routes, regions, changed } = topology;
     let mut text = output::fields(&[
-        ("mesh", output::visible(&mesh.name).into_owned()),
+        ("mesh", mesh.name.clone()),
         ("id", mesh.id.clone()),
-        ("description", output::visible(&mesh.description).into_owned()),
+        ("description", mesh.description.clone()),
         ("allow join", mesh.join.name().into()),
         ("status", mesh.status.name().into()),
         ("changed", format!("at revision {changed} (last change of any mesh)")),
@@ -205,7 +205,7 @@ fn label(item: &Item, names: &Names) -> String {
             let name = |id: &str| names.get(id).map_or(id, String::as_str).to_owned();
             format!("{kind} {} -> {}", name(&route.source_node_id), name(&route.target_node_id))
         }
-        _ => format!("{kind} {}", output::visible(item.name().unwrap_or_default())),
+        _ => format!("{kind} {}", item.name().unwrap_or_default()),
     }
 }
 
@@ -266,7 +266,7 @@ pub(crate) fn entry_text(entry: &HistoryEntry, names: &Names) -> String {
         cause_text(&change.cause)
     );
     if !change.reason.is_empty() {
-        text.push_str(&format!("\n    {}", output::visible(&change.reason).replace('\n', "\n    ")));
+        text.push_str(&format!("\n    {}", change.reason.replace('\n', "\n    ")));
     }
     for line in edit_lines(&change.edits, names) {
         text.push_str(&format!("\n    {line}"));

@@ -17,7 +17,6 @@ use super::address;
 use crate::{
     failure::Failure,
     input::{self, options::duration},
-    output,
     session::Session,
     signals::Signals,
 };
@@ -101,7 +100,7 @@ impl UpArgs {
             if let RunStatus::Degraded { reason, .. } = &current
                 && !std::mem::replace(&mut is_degraded, true)
             {
-                session.out.note(&format!("retrying: {}", output::visible(reason)));
+                session.out.note(&format!("retrying: {reason}"));
             } else if current == RunStatus::Connected
                 && let Ok(presence) = engine.presence().await
             {
@@ -120,7 +119,7 @@ impl UpArgs {
         let fence = format!("{lock}:{token}");
         let json = json!({ "node": self.node, "address": address, "token": token, "lease": lease, "fence": fence });
         let node = address::label(&self.node, address);
-        session.out.print(&json, || format!("{} is present (--lease {lease} --fence {fence})", output::visible(&node)))
+        session.out.print(&json, || format!("{node} is present (--lease {lease} --fence {fence})"))
     }
 
     fn ended(&self, reason: &str) -> Failure {

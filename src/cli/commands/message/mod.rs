@@ -149,7 +149,6 @@ impl Store {
         let written = content::store(&session.writer()?.messages(), message).await?;
         let json = serde_json::json!({ "id": id, "revision": written.revision, "leader_id": written.leader_id });
         session.out.print(&json, || {
-            let id = output::visible(&id);
             let revision = written.revision;
             let leader = written.leader_id;
             match session.out.in_transaction {
@@ -199,9 +198,8 @@ pub(crate) fn object(stored: &Stored<Message>) -> Value {
 
 fn text(stored: &Stored<Message>) -> String {
     let Message { id, from, to, timestamp, .. } = &stored.value;
-    let visible = |text: &str| output::visible(text).into_owned();
     let mut lines =
-        vec![("id", visible(id)), ("from", visible(from)), ("to", visible(to)), ("timestamp", timestamp.to_string())];
+        vec![("id", id.clone()), ("from", from.clone()), ("to", to.clone()), ("timestamp", timestamp.to_string())];
     lines.extend(envelope::fields(&stored.value.envelope));
     lines.push(("content", content::display(&stored.value)));
     lines.extend(output::version_fields(stored));
@@ -210,7 +208,13 @@ fn text(stored: &Stored<Message>) -> String {
 
 fn row(stored: &Stored<Message>) -> Vec<String> {
     let Message { id, from, to, timestamp, .. } = &stored.value;
-    let cell = |text: &str| output::cell(&output::visible(text));
     let content = output::cell(&content::display(&stored.value));
-    vec![timestamp.to_string(), cell(id), cell(from), cell(to), content, stored.mod_revision.to_string()]
+    vec![
+        timestamp.to_string(),
+        output::cell(id),
+        output::cell(from),
+        output::cell(to),
+        content,
+        stored.mod_revision.to_string(),
+    ]
 }

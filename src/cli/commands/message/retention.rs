@@ -93,7 +93,7 @@ fn object(mailbox: &str, stored: &Stored<Retention>) -> Value {
 }
 
 fn name(mailbox: &str) -> String {
-    if mailbox.is_empty() { "(all others)".into() } else { output::visible(mailbox).into_owned() }
+    if mailbox.is_empty() { "(all others)".into() } else { mailbox.to_owned() }
 }
 
 fn age(max_age_ms: Option<u64>) -> String {

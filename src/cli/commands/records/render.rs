@@ -52,7 +52,7 @@ impl RecordValue for Json {
 pub(super) fn record<K: Keyspace>(out: &Output, key: &str, stored: &Stored<K::Value>) -> Result<(), Failure> {
     out.print(&object::<K>(key, stored), || {
         let mut lines = vec![
-            (K::NAMES.key_field, output::visible(key).into_owned()),
+            (K::NAMES.key_field, key.to_owned()),
             (K::NAMES.value_field, output::display_bytes(stored.value.as_bytes())),
         ];
         lines.extend(output::version_fields(stored));

@@ -84,13 +84,12 @@ impl Command {
                     let text = |name: &str| item.get(name).and_then(Value::as_str).unwrap_or_default();
                     let summary = ["title", "content", "notes", "pipeline_id", "schema_name"].map(text);
                     let summary = summary.into_iter().find(|text| !text.is_empty()).unwrap_or_default();
-                    let cell = |text: &str| output::cell(&output::visible(text));
                     let status = match item.get("passed") {
                         Some(Value::Bool(true)) => "passed",
                         Some(_) => "failed",
                         None => text("status"),
                     };
-                    vec![text("id").into(), cell(text("contract_id")), status.into(), cell(summary)]
+                    vec![text("id").into(), output::cell(text("contract_id")), status.into(), output::cell(summary)]
                 });
                 let rows = rows.collect();
                 return paging.print(
@@ -124,5 +123,5 @@ fn pretty(item: &Value) -> String {
             _ => true,
         });
     }
-    output::visible(&serde_json::to_string_pretty(&item).unwrap_or_default()).into_owned()
+    serde_json::to_string_pretty(&item).unwrap_or_default()
 }

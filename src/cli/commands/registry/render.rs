@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::{
     failure::Failure,
-    output::{self, List, Output, fields, table, time},
+    output::{List, Output, cell, fields, table, time},
 };
 
 /// The maximum number of findings shown; the rest are only counted.
@@ -23,14 +23,6 @@ fn value(item: &impl Serialize) -> Value {
 /// The display name of an enum variant, such as `active`.
 fn name(item: &impl Serialize) -> String {
     value(item).as_str().unwrap_or_default().replace('_', " ")
-}
-
-fn cell(text: &str) -> String {
-    output::cell(&output::visible(text))
-}
-
-fn visible(text: &str) -> String {
-    output::visible(text).into_owned()
 }
 
 pub(super) const CONTRACTS: [&str; 6] = ["id", "name", "version", "status", "owner", "updated"];
@@ -95,14 +87,14 @@ pub(super) fn contract(out: &Output, contract: &Contract) -> Result<(), Failure>
     let names: Vec<&str> = schemas.iter().filter_map(|schema| schema.get("name")?.as_str()).collect();
     out.print(&value(contract), || {
         let mut lines = vec![
-            ("contract", visible(&format!("{id} {version}"))),
-            ("name", visible(&contract.name)),
+            ("contract", format!("{id} {version}")),
+            ("name", contract.name.clone()),
             ("status", name(status)),
-            ("owner", visible(owner)),
+            ("owner", owner.to_owned()),
             ("schemas", cell(&names.join(", "))),
             ("compatibility", name(compatibility)),
-            ("created", format!("{} by {}", time(contract.created_at_ms), visible(&contract.created_by))),
-            ("updated", format!("{} by {}", time(contract.updated_at_ms), visible(&contract.updated_by))),
+            ("created", format!("{} by {}", time(contract.created_at_ms), contract.created_by)),
+            ("updated", format!("{} by {}", time(contract.updated_at_ms), contract.updated_by)),
         ];
         if let Some(review) = review {
             let reviewed = &review.version;
@@ -114,14 +106,14 @@ pub(super) fn contract(out: &Output, contract: &Contract) -> Result<(), Failure>
                 (by, true) => format!("{reviewed} approved by {by} {}", review.feedback),
                 (by, false) => format!("{reviewed} rejected by {by}: {}", review.feedback),
             };
-            lines.push(("review", visible(text.trim())));
+            lines.push(("review", text.trim().to_owned()));
         }
         if let Some(deprecation) = deprecation {
             let replacement = match deprecation.replacement.as_str() {
                 "" => String::new(),
                 id => format!(" (use {id})"),
             };
-            lines.push(("deprecated", visible(&format!("{}{replacement}", deprecation.reason))));
+            lines.push(("deprecated", format!("{}{replacement}", deprecation.reason)));
         }
         lines.retain(|(_, value)| !value.is_empty());
         fields(&lines)
@@ -136,7 +128,7 @@ fn change(Change { kind, field, from, to, breaking, hint }: &Change) -> String {
         (from, to) => format!(": {from} -> {to}"),
     };
     let text = if *breaking { format!(" (breaks consumers: {hint})") } else { String::new() };
-    visible(&format!("  {} {}{sides}{text}", if *breaking { "!" } else { " " }, format_args!("{field} {}", name(kind))))
+    format!("  {} {field} {}{sides}{text}", if *breaking { "!" } else { " " }, name(kind))
 }
 
 fn detail(Detail { field, from, to }: &Detail) -> String {
@@ -146,7 +138,7 @@ fn detail(Detail { field, from, to }: &Detail) -> String {
         (from, Value::Null) => format!("removed: {}", render(from)),
         (from, to) => format!("changed: {} -> {}", render(from), render(to)),
     };
-    format!("    {} {text}", visible(field))
+    format!("    {field} {text}")
 }
 
 /// All differences between two versions, line by line.
@@ -155,7 +147,7 @@ fn difference_lines(changes: &[Change], details: &[Detail], sections: &[String])
     let has_details = |section: &&String| *section == "schema" && !details.is_empty();
     let others: Vec<&str> = sections.iter().filter(|section| !has_details(section)).map(String::as_str).collect();
     if !others.is_empty() {
-        lines.push(format!("  other sections: {}", visible(&others.join(", "))));
+        lines.push(format!("  other sections: {}", others.join(", ")));
     }
     lines
 }
@@ -184,9 +176,9 @@ pub(super) fn checked(out: &Output, pushed: &Pushed) -> Result<(), Failure> {
 
 /// The text for a pushed contract, with its changes and recommendations.
 fn push_text(text: &str, Pushed { changes, details, sections, findings, .. }: &Pushed) -> String {
-    let mut lines = vec![visible(text)];
+    let mut lines = vec![text.to_owned()];
     lines.extend(difference_lines(changes, details, sections));
-    let finding = |Finding { place, message, rule }: &Finding| visible(&format!("  {place}: {message} ({rule})"));
+    let finding = |Finding { place, message, rule }: &Finding| format!("  {place}: {message} ({rule})");
     if !findings.is_empty() {
         lines.push("recommendations:".into());
     }

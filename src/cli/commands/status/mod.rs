@@ -56,11 +56,11 @@ fn no_status_reason(responses: &Responses) -> String {
     let errors = || responses.iter().filter_map(|(_, response)| response.as_ref().err());
     let is_rejection = |error: &&Error| matches!(error, Error::Unauthenticated(_) | Error::PermissionDenied(_));
     if let Some(reason) = errors().find_map(waiting_reason) {
-        format!("no node serves yet: {}", output::visible(reason))
+        format!("no node serves yet: {reason}")
     } else if let Some(error) = errors().find(is_rejection) {
-        format!("the cluster rejected the request; check your credentials: {}", output::visible(&error.to_string()))
+        format!("the cluster rejected the request; check your credentials: {error}")
     } else if let Some(error) = errors().find(|error| is_endpoint_error(error)) {
-        output::visible(&error.to_string()).into_owned()
+        error.to_string()
     } else {
         "no node responds".into()
     }
@@ -236,22 +236,22 @@ fn alarms(responses: &Responses) -> Vec<String> {
         lines.push(format!("ALARM node {}: {problem}: {free} MiB free, {needed} MiB needed", status.node_id));
     }
     for status in responding(responses).filter(|status| !status.writes_refused.is_empty()) {
-        let reason = output::visible(&status.writes_refused);
+        let reason = &status.writes_refused;
         lines.push(format!("ALARM writes are refused: {reason}"));
     }
     for status in responding(responses).filter(|status| !status.divergence.is_empty()) {
-        lines.push(format!("ALARM {}", output::visible(&status.divergence)));
+        lines.push(format!("ALARM {}", status.divergence));
     }
     for alarm in responding(responses).flat_map(|status| &status.alarms) {
         // Every node reports a cluster-wide problem, so duplicates are dropped.
-        let line = format!("ALARM {}", output::visible(alarm));
+        let line = format!("ALARM {alarm}");
         if !lines.contains(&line) {
             lines.push(line);
         }
     }
     let backups = most_current(responses).and_then(|status| status.backups.as_ref());
     if let Some(backups) = backups.filter(|backups| !backups.alarm.is_empty()) {
-        lines.push(format!("ALARM {}", output::visible(&backups.alarm)));
+        lines.push(format!("ALARM {}", backups.alarm));
     }
     lines
 }
@@ -277,7 +277,7 @@ fn encryption_text(responses: &Responses) -> Option<String> {
 /// The stage of an unfinished erasure.
 fn erasure_text(responses: &Responses) -> Option<String> {
     let stage = Some(&most_current(responses)?.erasure).filter(|stage| !stage.is_empty())?;
-    Some(format!("an erasure is not complete: {}; see `meshstore erase --status`", output::visible(stage)))
+    Some(format!("an erasure is not complete: {stage}; see `meshstore erase --status`"))
 }
 
 /// The versions that the nodes run, if these differ because the cluster is being upgraded.
@@ -291,7 +291,7 @@ fn version_mismatch(responses: &Responses) -> Option<String> {
         let node = status.node_id;
         let version = &status.version;
         let level = status.known_feature_level;
-        format!("node {node} runs meshstore {} (feature level {level})", output::visible(version))
+        format!("node {node} runs meshstore {version} (feature level {level})")
     });
     Some(format!("the nodes run different versions:\n{}", lines.collect::<Vec<_>>().join("\n")))
 }
@@ -327,7 +327,7 @@ fn text(responses: &Responses, hash: Option<&Comparison>) -> String {
     let mut parts = vec![table(&columns, rows)];
     let unreachable =
         responses.iter().filter_map(|(address, response)| Some(format!("{address}: {}", response.as_ref().err()?)));
-    let unreachable: Vec<String> = unreachable.map(|line| output::visible(&line).into_owned()).collect();
+    let unreachable: Vec<String> = unreachable.collect();
     if !unreachable.is_empty() {
         parts.push(unreachable.join("\n"));
     }
@@ -347,10 +347,7 @@ fn text(responses: &Responses, hash: Option<&Comparison>) -> String {
         Comparison::Differ(applied_index) => format!("NODES DIFFER at log index {applied_index}"),
         Comparison::Alone => {
             let hash = most_current(responses).map_or("", |status| &status.state_hash);
-            format!(
-                "there is only one node, and nothing to compare it with: the hash of its state is {}",
-                output::visible(hash)
-            )
+            format!("there is only one node, and nothing to compare it with: the hash of its state is {hash}")
         }
         Comparison::TooFew => "not comparable: no two nodes at the same log position".into(),
     }));

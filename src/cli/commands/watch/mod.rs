@@ -27,7 +27,7 @@ use crate::{
         {self},
     },
     output::{
-        Output, cell, display_bytes, parsed, visible, {self},
+        Output, cell, display_bytes, parsed, {self},
     },
     session::Session,
 };
@@ -391,13 +391,13 @@ pub(super) fn texts(change: &Watched) -> Texts {
                 entry.as_ref().map(|entry| {
                     let attributes = entry.metadata.attributes.as_deref().filter(|json| *json != "{}");
                     let value = cell(&display_bytes(kv::render::bytes(&entry.value)));
-                    attributes.map_or(value.clone(), |json| format!("{value}  metadata {}", cell(&visible(json))))
+                    attributes.map_or(value.clone(), |json| format!("{value}  metadata {}", cell(json)))
                 })
             };
             (text(now), text(before))
         }
         Watched::Attributes { now, before, .. } => {
-            let text = |text: &Option<String>| text.as_ref().map(|text| format!("metadata {}", cell(&visible(text))));
+            let text = |text: &Option<String>| text.as_ref().map(|text| format!("metadata {}", cell(text)));
             (text(now), text(before))
         }
         Watched::Message(Changed { now, before, .. }) => {
@@ -409,11 +409,11 @@ pub(super) fn texts(change: &Watched) -> Texts {
             (text(now), text(before))
         }
         Watched::NodeState(changed) | Watched::Route(changed) | Watched::Config(changed) => {
-            let text = |stored: &Option<Stored<String>>| stored.as_ref().map(|json| cell(&visible(&json.value)));
+            let text = |stored: &Option<Stored<String>>| stored.as_ref().map(|json| cell(&json.value));
             (text(&changed.now), text(&changed.before))
         }
         Watched::Document { now, before, .. } => {
-            let text = |document: &Option<Document>| document.as_ref().map(|json| cell(&visible(&json.json)));
+            let text = |document: &Option<Document>| document.as_ref().map(|json| cell(&json.json));
             (text(now), text(before))
         }
         Watched::Graph(change) => (change.item.as_ref().map(mesh::presence::item_text), None),
@@ -438,8 +438,7 @@ fn line(revision: u64, sign: char, change: &Watched, resynced: bool) -> String {
         }
         _ => texts(change),
     };
-    let key = visible(change.key().unwrap_or_default()).into_owned();
-    let mut line = format!("revision {revision}  {sign} {}", cell(&key));
+    let mut line = format!("revision {revision}  {sign} {}", cell(change.key().unwrap_or_default()));
     if let Some(now) = now {
         line.push_str(&format!("  {now}"));
     }
@@ -457,5 +456,5 @@ fn message_text(stored: &Stored<Message>) -> String {
     };
     let envelope =
         if envelope.is_empty() { String::new() } else { format!(" ({})", message::envelope::cell(envelope)) };
-    format!("{} -> {} at {timestamp}{envelope}: {content}", visible(from), visible(to))
+    format!("{from} -> {to} at {timestamp}{envelope}: {content}")
 }

@@ -11,7 +11,7 @@ use super::{
     Source,
     diff::{Hints, constant_default, removed_and_added, schema, short_name, without_service},
 };
-use crate::{failure::Failure, output::visible};
+use crate::failure::Failure;
 
 /// A collection as it is now, and as it is declared.
 pub(super) type Pair<'c> = (&'c Collection, &'c Collection);
@@ -45,9 +45,8 @@ pub(super) fn parse_assignment<'t>(
     text: &'t str,
     option: &str,
 ) -> Result<Assignment<'t>, Failure> {
-    let usage_error = || {
-        Failure::usage(format!("{option} {}: must be COLLECTION.FIELD=..., with an existing collection", visible(text)))
-    };
+    let usage_error =
+        || Failure::usage(format!("{option} {text}: must be COLLECTION.FIELD=..., with an existing collection"));
     let (path, value) = text.split_once('=').ok_or_else(usage_error)?;
     let (name, field) = parse_path(pairs, hints, path)
         .filter(|(_, field)| !field.is_empty() && !value.is_empty())

@@ -36,11 +36,7 @@ use super::{
     losses::{self, Loss},
     migration_file,
 };
-use crate::{
-    failure::Failure,
-    output::{parsed, visible},
-    session::Session,
-};
+use crate::{failure::Failure, output::parsed, session::Session};
 
 const TEMPLATE: &str = "\
 # What is done, in this order; docs/guides/migrations.md has all changes.
@@ -162,8 +158,7 @@ pub(super) async fn run(session: &Session, service: &str, request: &Request<'_>)
     let Request { name, source, directory, .. } = *request;
     if name.is_empty() || !name.chars().all(|char| char.is_ascii_alphanumeric() || matches!(char, '_' | '-')) {
         return Err(Failure::usage(format!(
-            "{:?} is not a valid name for a migration: use letters, digits, _ and -",
-            visible(name)
+            "{name:?} is not a valid name for a migration: use letters, digits, _ and -"
         )));
     }
     let migrations = match source {

@@ -13,7 +13,7 @@ use meshstore_api::model::{
 use meshstore_client::Broker;
 use serde::Deserialize;
 
-use crate::{failure::Failure, output::visible};
+use crate::failure::Failure;
 
 /// The loader script. Its arguments are the file to write its [`ScriptOutput`] to, and the module paths. It writes to a
 /// file and exits explicitly, because the modules may print to standard output and leave timers or connections open.
@@ -77,7 +77,7 @@ impl From<Index> for IndexSpec {
 /// Creates the collections of the tables that these modules export.
 pub(super) async fn declare(broker: &Broker, paths: &[PathBuf]) -> Result<(), Failure> {
     let tables = load(paths).await?;
-    let refused = |name: &str, error| Failure::usage(format!("table {}: {error}", visible(name)));
+    let refused = |name: &str, error| Failure::usage(format!("table {name}: {error}"));
     // A schema can only refer to collections that exist.
     for Table { name, .. } in &tables {
         broker.collection(name.as_str()).declare(Declaration::default()).await.map_err(|error| refused(name, error))?;
@@ -115,6 +115,5 @@ async fn load(paths: &[PathBuf]) -> Result<Vec<Table>, Failure> {
 
 fn absolute(path: &Path) -> Result<PathBuf, Failure> {
     let display_path = path.to_string_lossy();
-    path.canonicalize()
-        .map_err(|error| Failure::usage(format!("--tables: cannot read {}: {error}", visible(&display_path))))
+    path.canonicalize().map_err(|error| Failure::usage(format!("--tables: cannot read {display_path}: {error}")))
 }

@@ -245,12 +245,7 @@ pub fn main() -> ExitCode {
 
 fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
     let Cli { mut options, command } = cli;
-    if let Some(variable) = options.token_overriding_cert(matches).filter(|_| !options.json) {
-        let _ = writeln!(
-            io::stderr(),
-            "warning: the token in {variable} identifies you, not --cert; unset it to use the certificate"
-        );
-    }
+    options.prefer_typed_certificate(matches);
     let name = grammar::name(matches);
     options.table = TableFormat::chosen(matches, &name);
     if options.json && options.table.is_some() {

@@ -78,6 +78,8 @@ pub(crate) struct Options {
     /// File with the token that identifies you; needs --ca, unless it is from `etcd login`. Or set MESHSTORE_TOKEN to the token itself
     #[arg(long, global = true, env = "MESHSTORE_TOKEN_FILE", value_name = "FILE", help_heading = "Global options")]
     pub(crate) token_file: Option<PathBuf>,
+    #[arg(skip)]
+    ignores_token_variable: bool,
 }
 
 /// The environment variable that names the transaction if there is no flag.
@@ -136,14 +138,14 @@ impl Options {
         Ok(builder.tls(tls))
     }
 
-    /// The environment variable whose token overrides a certificate that was given on the command line.
-    pub(crate) fn token_overriding_cert(&self, matches: &ArgMatches) -> Option<&'static str> {
-        let variable = match matches.value_source("token_file") {
-            Some(ValueSource::EnvVariable) => Some("MESHSTORE_TOKEN_FILE"),
-            Some(_) => None,
-            None => std::env::var_os(TOKEN).map(|_| TOKEN),
-        };
-        variable.filter(|_| self.tls_ca.is_some() && matches.value_source("tls_cert") == Some(ValueSource::CommandLine))
+    /// Lets a certificate on the command line take precedence over a token from the environment, as every option does.
+    /// If both were sent, a node would go by the token.
+    pub(crate) fn prefer_typed_certificate(&mut self, matches: &ArgMatches) {
+        let is_typed = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
+        if is_typed("tls_cert") && !is_typed("token_file") {
+            self.token_file = None;
+            self.ignores_token_variable = true;
+        }
     }
 
     fn token_source(&self, token: String) -> CredentialSource {
@@ -157,7 +159,9 @@ impl Options {
 
     /// The token that identifies the user, if there is one.
     fn token(&self) -> Result<Option<String>, Failure> {
-        let Some(path) = &self.token_file else { return Ok(std::env::var(TOKEN).ok()) };
+        let Some(path) = &self.token_file else {
+            return Ok(std::env::var(TOKEN).ok().filter(|_| !self.ignores_token_variable));
+        };
         let text = text_file::text(file("--token-file", path)?);
         text.map(Some).map_err(|reason| Failure::usage(format!("--token-file: {}: {reason}", path.display())))
     }

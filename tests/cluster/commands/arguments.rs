@@ -5,6 +5,7 @@ use std::fs;
 use meshstore_test_support::processes::{Cluster, Settings};
 
 use super::pipes::shell;
+use crate::cluster::security::tls::Secured;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_empty_argument_or_filter_changes_nothing() {
@@ -76,4 +77,18 @@ async fn the_pipes_in_the_help_take_any_key() {
         let (code, printed) = run(&format!("m {keys} --null | xargs {}", pipe.replace("meshstore", "\"$0\"")));
         assert!(code == 0 && printed.contains(expected), "{pipe}: {printed}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_certificate_on_the_command_line_wins_over_a_token_in_the_environment() {
+    let secured = Secured::start(1).await;
+    let run = |script: &str| shell(&secured.cluster, &secured.tls, script).1;
+    run("m security cert . --person ro");
+    let whoami = "m whoami --ca ca.crt --cert person-ro.crt --key person-ro.key";
+    for variable in ["MESHSTORE_TOKEN=$(cat admin.token)", "MESHSTORE_TOKEN_FILE=admin.token"] {
+        let printed = run(&format!("export {variable}; {whoami}"));
+        assert!(printed.starts_with("principal  person/ro"), "{variable}: {printed}");
+    }
+    let printed = run(&format!("{whoami} --token-file admin.token"));
+    assert!(printed.starts_with("principal  person/admin"), "{printed}");
 }

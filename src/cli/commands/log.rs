@@ -186,7 +186,7 @@ async fn list_raft(session: &Session, first: Option<u64>, last: u64, paging: Pag
         part.entries.extend(next.entries);
     }
     // The whole log includes what the application appended to its purged part. Like the rest, it is read without a quorum.
-    let appended = match paging.all && first.is_none() && part.first_index > 0 {
+    let appended = match max_items.is_none() && first.is_none() && part.first_index > 0 {
         true => log.appended().with_read(ReadMode::AtLeast(0)).list_all(0..).await?,
         false => Vec::new(),
     };
@@ -213,7 +213,9 @@ fn raft_list_text(part: &RaftPart) -> String {
     let range =
         format!("node {} holds index {} to {} (committed)", part.node_id, part.first_index, part.committed_index);
     let list = if rows.is_empty() { "none".into() } else { table(&["index", "term", "kind", "what"], rows) };
-    format!("{list}\n\n{range}")
+    let newest = part.entries.last().map(|entry| entry.index).filter(|index| *index < part.committed_index);
+    let more = newest.map(|index| format!("; this list ends at {index}")).unwrap_or_default();
+    format!("{list}\n\n{range}{more}")
 }
 
 fn summary(entry: &RaftEntry) -> (&'static str, String) {

@@ -25,6 +25,9 @@ enum Format {
     Json,
 }
 
+/// How many query shapes a table on a terminal has by default.
+const TERMINAL_SHAPES: usize = 20;
+
 #[derive(Args, Debug)]
 #[command(after_help = "\
             Each node keeps statistics of its queries since it started. Queries that differ only in their values \
@@ -34,9 +37,9 @@ enum Format {
             meshstore data analyze\n  \
             meshstore data analyze --service shop --output json")]
 pub(crate) struct Analyze {
-    /// Maximum number of query shapes to show
-    #[arg(long, value_name = "N", default_value_t = 20)]
-    limit: usize,
+    /// Maximum number of query shapes to show [default: all; 20 in a table on a terminal]
+    #[arg(long, value_name = "N")]
+    limit: Option<usize>,
     /// Output format; json is the same as --json
     #[arg(long, value_enum, default_value = "text", hide_default_value = true)]
     output: Format,
@@ -59,8 +62,10 @@ impl Analyze {
         let unused = unused(&queries.found, &sizes);
         let suggestions = suggest(&queries.found, &sizes, &unused, now_ms);
         let mut analysis = Analysis { queries, sizes, unused, suggestions };
-        analysis.queries.found.shapes.truncate(self.limit);
         let out = Output::new(session.out.json || self.output == Format::Json);
+        if let Some(limit) = self.limit.or(out.is_text_on_terminal().then_some(TERMINAL_SHAPES)) {
+            analysis.queries.found.shapes.truncate(limit);
+        }
         out.print(&analysis.object(), || analysis.text())
     }
 }

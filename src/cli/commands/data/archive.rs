@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::{
     commands::backup::private_key,
     failure::Failure,
-    output::{List, parsed, time, visible},
+    output::{List, parsed, time},
     session::Session,
 };
 
@@ -47,22 +47,30 @@ pub(crate) struct ArchiveArgs {
 }
 
 impl ArchiveArgs {
-    /// Finds the archives. Nodes that do not respond are reported, since some archives may exist only on them.
-    async fn find(self, session: &Session, service: &str) -> Result<(Documents, Vec<ArchiveLocation>), Failure> {
+    async fn find(
+        self,
+        session: &Session,
+        service: &str,
+    ) -> Result<(Documents, ClusterWide<Vec<ArchiveLocation>>), Failure> {
         let documents = session.reader()?.broker(service).collection(self.collection);
-        let ClusterWide { found, silent, .. } = documents.archives(&self.cluster).await?;
-        for (address, error) in silent {
-            eprintln!("{}", visible(&format!("cannot list the archives of {address}: {error}")));
-        }
-        Ok((documents, found))
+        let archives = documents.archives(&self.cluster).await?;
+        Ok((documents, archives))
     }
+}
+
+/// Errors: `Unavailable` if a node did not respond, since some archives may exist only there.
+fn require_all_nodes(silent: &[(String, meshstore_api::Error)]) -> Result<(), Failure> {
+    let Some((address, error)) = silent.first() else { return Ok(()) };
+    Err(Failure::Unavailable(format!(
+        "archives may be missing, because {address} did not list its own: {error}; try again when all nodes respond"
+    )))
 }
 
 impl Command {
     pub(crate) async fn run(self, session: &Session, service: &str) -> Result<(), Failure> {
         match self {
             Self::List(args) => {
-                let (_, found) = args.find(session, service).await?;
+                let (_, ClusterWide { found, silent, .. }) = args.find(session, service).await?;
                 let item = |ArchiveLocation { archive, address, .. }: &ArchiveLocation| {
                     json!({
                         "name": archive.name, "at_ms": archive.at_ms, "documents": archive.documents, "bytes": archive.bytes,
@@ -71,7 +79,7 @@ impl Command {
                 };
                 let row = |ArchiveLocation { archive, .. }: &ArchiveLocation| {
                     vec![
-                        visible(&archive.name).into_owned(),
+                        archive.name.clone(),
                         time(archive.at_ms),
                         archive.documents.to_string(),
                         archive.bytes.to_string(),
@@ -81,14 +89,17 @@ impl Command {
                 let rows = found.iter().map(row).collect();
                 session
                     .out
-                    .list(&["archive", "written at", "documents", "bytes"], List { items, rows, ..List::default() })
+                    .list(&["archive", "written at", "documents", "bytes"], List { items, rows, ..List::default() })?;
+                require_all_nodes(&silent)
             }
             Self::Read { args, name, identity } => {
                 let key = identity.as_deref().map(private_key).transpose()?;
-                let (collection, mut found) = args.find(session, service).await?;
+                let (collection, ClusterWide { mut found, silent, .. }) = args.find(session, service).await?;
+                let is_named = name.is_some();
                 if let Some(name) = name {
                     found.retain(|entry| entry.archive.name == name);
                     if found.is_empty() {
+                        require_all_nodes(&silent)?;
                         let missing =
                             meshstore_api::Error::NotFound { kind: meshstore_api::model::kind::ARCHIVE, name };
                         return Err(missing.into());
@@ -103,7 +114,11 @@ impl Command {
                         false => text.lines().try_for_each(|line| printer.print(line))?,
                     }
                 }
-                if session.out.json { session.out.line(&json!(all).to_string()) } else { Ok(printer.finish()?) }
+                match session.out.json {
+                    true => session.out.line(&json!(all).to_string())?,
+                    false => printer.finish()?,
+                }
+                if is_named { Ok(()) } else { require_all_nodes(&silent) }
             }
         }
     }

@@ -4,10 +4,10 @@ use meshstore_api::{
     Result,
     model::{
         json::written,
-        registry::{Command, Items, Part, Question, Settings},
+        registry::{Command, Items, Part, Question, Repository, Settings},
         update_mask::Maskable,
     },
-    proto::v1,
+    proto::{convert::expected, v1},
 };
 
 use crate::Client;
@@ -73,5 +73,29 @@ impl Client {
             Question::Settings => self.read(v1::GetRegistrySettingsRequest { read }).await,
         };
         Ok(response?.into())
+    }
+
+    /// All items of a repository that match a filter, from `offset` on, at one revision. They must fit into memory.
+    ///
+    /// Errors: those of the repository; `ViewTooOld` if it has changed, and that revision can no longer be read.
+    pub async fn list_all_in_registry(&self, repository: Repository, filter: &str, offset: u64) -> Result<Items> {
+        let mut client = self.clone();
+        let mut items = Vec::new();
+        loop {
+            let request = v1::ListRegistryItemsRequest {
+                read: None,
+                repository: repository.to_string(),
+                filter_json: filter.into(),
+                limit: 0,
+                offset: offset + items.len() as u64,
+            };
+            let v1::RegistryItems { header, items_json, total } = client.read(request).await?;
+            let is_empty = items_json.is_empty();
+            items.extend(items_json);
+            if is_empty || offset + items.len() as u64 >= total {
+                return Ok(Items { items, total });
+            }
+            client = client.at_revision(expected("header", header)?.revision);
+        }
     }
 }

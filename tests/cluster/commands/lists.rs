@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use meshstore_client::repositories::{Push, Registry, StorageBackend};
 use meshstore_test_support::processes::{Cluster, Settings};
 use serde_json::{Value, json};
 
@@ -57,4 +58,23 @@ async fn a_pattern_without_a_wildcard_lists_by_prefix() {
     assert_eq!(run("m kv list 'user*1' -n shop-eu --keys"), "user:1\n");
     assert!(run("m kv namespace list shop").contains("shop-eu"));
     assert_eq!(run("m kv namespace count shop"), "1\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_of_the_registry_is_complete() {
+    let cluster = Cluster::start(1, Settings::default()).await;
+    let home = tempfile::tempdir().unwrap();
+    let run = |script: &str| shell(&cluster, home.path(), script);
+    let client = cluster.client();
+    for n in 0..105 {
+        let contract = format!(
+            "{{apiVersion: v3.1.0, kind: DataContract, id: c{n}, name: orders {n}, version: 1.0.0, status: draft}}"
+        );
+        Registry::new(client.clone()).contracts().push(&contract, Push::default()).await.unwrap();
+    }
+    assert_eq!(run("m registry list --csv").1.lines().count(), 1 + 105);
+    assert_eq!(run("m registry list --csv --offset 2 2>/dev/null").1.lines().count(), 1 + 103);
+    assert_eq!(run("m registry list --csv --limit 3 2>/dev/null").1.lines().count(), 1 + 3);
+    assert_eq!(run("m registry search orders --csv").0, 5, "a search has no further pages");
+    assert_eq!(run("m registry search orders --csv --limit 100").1.lines().count(), 1 + 100);
 }

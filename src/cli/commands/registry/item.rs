@@ -78,7 +78,7 @@ impl Command {
             }
             Self::List { repository, filter, paging } => {
                 let question = Question::List { repository, filter, part: paging.part() };
-                let Items { items, total } = session.reader()?.ask(question).await?;
+                let Items { items, total } = paging.calls(session)?.ask(question).await?;
                 let items: Vec<Value> = items.iter().map(|item| parsed(item)).collect();
                 let rows = items.iter().map(|item| {
                     let text = |name: &str| item.get(name).and_then(Value::as_str).unwrap_or_default();

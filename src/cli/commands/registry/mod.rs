@@ -4,23 +4,24 @@ mod check;
 mod exact;
 mod item;
 mod lifecycle;
+mod paging;
 mod render;
 mod yaml;
 
 use clap::{Args, Subcommand};
 use meshstore_api::limits;
 use meshstore_client::repositories::{
-    Bump, Compatibility, Contract, ContractFilter, ContractStatus, Defaults, Part, Push, PushMode, Registry,
-    SchemaFilter, SettingsChange, StorageBackend,
+    Bump, Compatibility, Contract, ContractFilter, ContractStatus, Defaults, Push, PushMode, Registry, SchemaFilter,
+    SettingsChange, StorageBackend,
 };
-use serde_json::json;
 
-use crate::{
-    failure::Failure,
-    input,
-    output::{List, Output, table},
-    session::Session,
-};
+use self::paging::OffsetPaging;
+use crate::{failure::Failure, input, output::Output, session::Session};
+
+/// The most contracts that a search returns.
+const MAX_HITS: u32 = 100;
+/// How many contracts a search shows on a terminal by default.
+const TERMINAL_HITS: u32 = 20;
 
 /// The options of all commands on the registry.
 #[derive(Args, Debug)]
@@ -83,9 +84,9 @@ enum Command {
         words: Vec<String>,
         #[command(flatten)]
         args: FilterArgs,
-        /// Maximum number of contracts, up to 100
-        #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=100))]
-        limit: u32,
+        /// Maximum number of contracts, up to 100 [default: all; 20 in a table on a terminal]
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_HITS)))]
+        limit: Option<u32>,
     },
     /// List the versions of a contract, newest first
     Versions {
@@ -212,36 +213,6 @@ impl FilterArgs {
     }
 }
 
-/// The part of a list to show.
-#[derive(Args, Debug)]
-struct OffsetPaging {
-    /// Maximum number of items, up to 100
-    #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=100))]
-    limit: u32,
-    /// Skip this many items at the beginning
-    #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
-    offset: u64,
-}
-
-impl OffsetPaging {
-    fn part(&self) -> Part {
-        Part { limit: self.limit, offset: self.offset }
-    }
-
-    /// Prints one page of a list, and the total count.
-    fn print(&self, out: &Output, columns: &[&str], list: List, total: u64) -> Result<(), Failure> {
-        let List { items, rows, .. } = list;
-        let first = self.offset + 1;
-        let last = self.offset + rows.len() as u64;
-        out.print(&json!({ "items": items, "total": total }), || match rows.is_empty() {
-            true if total > 0 => format!("none after --offset, {total} in total"),
-            true => "none".into(),
-            false if last - self.offset == total => table(columns, rows),
-            false => format!("{}\n\n{first} to {last} of {total}", table(columns, rows)),
-        })
-    }
-}
-
 /// Parses the name of an enum variant, ignoring case.
 fn parse_variant<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
     let word = text.trim().to_lowercase().replace([' ', '-'], "_");
@@ -264,16 +235,23 @@ impl Group {
             Command::Pull { id, version } => pull(out, &reader()?, &id, version.as_deref()).await,
             Command::Show { id } => render::contract(out, &existing(&reader()?, &id).await?),
             Command::List { args, paging } => {
-                let (found, total) = reader()?.contracts().list(args.filter(), paging.part()).await?;
+                let (found, total) = paging.reader(session)?.contracts().list(args.filter(), paging.part()).await?;
                 paging.print(out, &render::CONTRACTS, render::contracts(&found), total)
             }
             Command::Search { words, args, limit } => {
-                let hits = reader()?.contracts().search(&words.join(" "), args.filter(), limit).await?;
+                let limit = limit.or(out.is_text_on_terminal().then_some(TERMINAL_HITS));
+                let hits =
+                    reader()?.contracts().search(&words.join(" "), args.filter(), limit.unwrap_or(MAX_HITS)).await?;
+                if limit.is_none() && hits.len() >= MAX_HITS as usize {
+                    return Err(Failure::Unmet(format!(
+                        "{MAX_HITS} or more contracts match: narrow the search, or pass --limit for the best"
+                    )));
+                }
                 render::hits(out, &hits)
             }
             Command::Versions { id, paging } => {
                 existing(&reader()?, &id).await?;
-                let (found, total) = reader()?.contracts().list_versions(&id, paging.part()).await?;
+                let (found, total) = paging.reader(session)?.contracts().list_versions(&id, paging.part()).await?;
                 paging.print(out, &render::VERSIONS, render::versions(&found), total)
             }
             Command::Diff { id, from, to } => {
@@ -292,7 +270,8 @@ impl Group {
                     name, physical_name, field: field_name, pii: has_pii, contract: contract_id, paging, ..
                 } = schemas;
                 let filter = SchemaFilter { name, physical_name, field_name, has_pii, contract_id };
-                let (found, total) = reader()?.schema_catalog().find_schemas(filter, paging.part()).await?;
+                let (found, total) =
+                    paging.reader(session)?.schema_catalog().find_schemas(filter, paging.part()).await?;
                 paging.print(out, &render::SCHEMAS, render::schemas(&found), total)
             }
             Command::Act(command) => {

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use meshstore_client::repositories::{Push, Registry, StorageBackend};
+use meshstore::client::repositories::{Push, Registry, StorageBackend};
 use meshstore_test_support::processes::{Cluster, Settings};
 use serde_json::{Value, json};
 

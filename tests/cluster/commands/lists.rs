@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use meshstore::client::repositories::{Push, Registry, StorageBackend};
+use meshstore::registry::{Push, Registry, StorageBackend};
 use meshstore_test_support::processes::{Cluster, Settings};
 use serde_json::{Value, json};
 

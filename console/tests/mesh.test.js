@@ -222,7 +222,7 @@ describe('GÉANT', () => {
     await row(page, 'the demo').getByRole('link').click();
     await page.getByText(`As it was at revision ${first}`, { exact: true }).waitFor();
     await page.getByRole('link', { name: 'Changed since' }).click();
-    await eventually(() => differences(page).count()).toBe(7);
+    await eventually(() => differences(page).count()).toBe(6);
     await expectSound(page);
     await line.press('End');
     await page.getByText('As it was').waitFor({ state: 'detached' });
@@ -329,23 +329,55 @@ test('a large mesh and a large routing table say what they leave out', async () 
   expect(page.errors).toEqual([]);
 });
 
-test('without permission the page says what is lacking', async () => {
-  let token;
-  const prepare = async (unstarted) => {
-    token = (await unstarted.command('security', 'token', 'add', 'tls', '--service', 'shop')).trim();
+test('the history shows only what a change did, and is searched by the names that it touched', async () => {
+  const regions = [{ name: 'alps' }, { name: 'coast' }];
+  const [summit, harbour] = named(['summit', 'harbour']).map((node, index) => ({
+    ...node,
+    region: regions[index].name,
+  }));
+  const spec = { mesh: { name: 'trail', allow_join: 'OPEN' }, regions, nodes: [summit, harbour] };
+  const page = await visit('/trail?list=history');
+  const expectLastChange = async (...expected) => {
+    const { revision } = (await call('Topology/History', { page: { limit: 1_000 } })).entries.at(-1);
+    await page.getByRole('table', { name: 'History' }).getByRole('link', { name: revision, exact: true }).click();
+    await panel(page)
+      .getByRole('heading', { name: `Revision ${revision}` })
+      .waitFor();
+    expect(await texts(differences(page))).toEqual(expected);
   };
-  const secure = await Cluster.start({ tls: true, prepare });
-  onTestFinished(() => secure.stop());
-  const page = await open(browser, `${secure.consoles[0]}/#/mesh`, { token });
-  onTestFinished(() => page.context().close());
-  await page.getByText('Not permitted').waitFor();
-  await page.getByText('read topology').waitFor();
-  await expectSound(page, { failedCalls: true });
+  await apply(spec);
+  await apply({ ...spec, nodes: [summit] });
+  await expectLastChange('− removed node harbour');
+  await apply(spec);
+  await expectLastChange('+ added node harbour');
+  await apply({ ...spec, nodes: [summit] });
+  await mesh('region', 'delete', 'coast');
+  await expectLastChange('− removed region coast');
 
-  const access = ['--ca', 'tls/ca.crt', '--token-file', 'tls/admin.token'];
-  await secure.command('mesh', 'apply', join(DATA, 'geant-mesh.yaml'), ...access);
-  await secure.command('policy', 'grant', 'service/shop', 'read', 'topology', ...access);
-  await page.reload();
-  await page.getByRole('img', { name: '22 nodes and 36 routes' }).waitFor();
-  await panel(page).getByText('Not permitted').waitFor();
+  await mesh('change', 'trail', '--join', 'key-required', '--join-key', 'first-secret');
+  await expectLastChange('~ changed mesh trail Joining from open to key required The join key was changed');
+  await mesh('change', 'trail', '--join-key', 'second-secret');
+  await expectLastChange('~ changed mesh trail The join key was changed');
+  await picture(page, 'mesh-join-key');
+  expect(JSON.stringify(await call('Topology/History', {}))).not.toMatch(/secret|argon/);
+
+  await mesh('join', 'trail', 'hut', '--address', '192.0.2.2', '--join-key', 'second-secret');
+  await mesh('route', 'add', 'summit', 'hut');
+  await page.getByRole('searchbox', { name: 'Search: History' }).fill('hut');
+  await page.getByText('2 of 9 shown').waitFor();
+});
+
+test('a path lists the route that its total comes from', async () => {
+  const routes = [
+    { source: 'here', target: 'there', cost: 1, latency: 90 },
+    { source: 'there', target: 'here', cost: 50, latency: 4, bidirectional: true },
+  ];
+  await apply({ mesh: { name: 'twins', allow_join: 'OPEN' }, nodes: named(['here', 'there']), routes });
+  const page = await visit('/twins?from=here&to=there');
+  const hop = () => page.getByRole('list', { name: 'Hops' }).locator('p').allTextContents();
+  await eventually(hop).toEqual(['cost 1, 90 ms']);
+  await page.getByLabel('Found by').selectOption('latency');
+  await page.getByRole('button', { name: 'Draw' }).click();
+  await eventually(() => panel(page).locator('.mesh-figures').textContent()).toContain('Latency, ms4');
+  await eventually(hop).toEqual(['cost 50, 4 ms']);
 });

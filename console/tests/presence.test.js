@@ -22,8 +22,8 @@ const bubble = (page, name) => page.locator('.mesh-bubble').filter({ hasText: na
 const hops = (page) => page.getByRole('list', { name: 'Hops' }).getByRole('link').allInnerTexts();
 const named = (names) => names.map((name) => ({ name, ip_address: '192.0.2.1' }));
 
-async function visit(route) {
-  const page = await open(browser, `${cluster.consoles[0]}/#/mesh/${route}`);
+async function visit(route, options) {
+  const page = await open(browser, `${cluster.consoles[0]}/#/mesh/${route}`, options);
   onTestFinished(() => page.context().close());
   return page;
 }
@@ -209,6 +209,46 @@ test('regions without coordinates are groups of their own, too', async () => {
   await picture(page, 'groups-unplaced');
   await page.getByRole('row').getByRole('link', { name: 'lab-at-12', exact: true }).click();
   await station(page, 'lab-at-12').locator('.lit').waitFor();
+});
+
+test('only a group with a failed node is red', async () => {
+  const regions = ['dawn', 'noon', 'dusk'].map((name, index) => ({ name, latitude: 45, longitude: 25 * index }));
+  const nodes = regions.flatMap(({ name: region }) =>
+    named(Array.from({ length: 50 }, (_, index) => `${region}-${index}`)).map((node) => ({ ...node, region })),
+  );
+  await apply(cluster, { mesh: { name: 'day', allow_join: 'OPEN' }, regions, nodes });
+  const engines = new Engines(cluster, 'day', []);
+  await engines.start(['noon-0', 'noon-1']);
+  await engines.fail('dusk-7');
+  const page = await visit('day');
+  const ring = (name) =>
+    bubble(page, name)
+      .locator('.disc')
+      .evaluate((disc) => getComputedStyle(disc).stroke);
+  const isRed = async (name) => {
+    const [red, green] = (await ring(name)).match(/\d+/g).map(Number);
+    return red > 2 * green;
+  };
+  await eventually(() => Promise.all(['dawn', 'noon', 'dusk'].map(isRed))).toEqual([false, false, true]);
+  await engines.fail('noon-9');
+  await eventually(() => isRed('noon')).toBe(true);
+  await picture(page, 'groups-failed');
+});
+
+test('a failed node has its name on a phone, where most others have none', async () => {
+  const file = readFileSync(join(DATA, 'geant-mesh.yaml'), 'utf8');
+  await apply(cluster, file.replace('name: geant', 'name: phone').replaceAll(/\b([a-z]{2}1\.[a-z]{2})\b/g, 'p-$1'));
+  const names = GEANT.nodes.map(({ name }) => `p-${name}`);
+  const failing = ['p-be1.be', 'p-lu1.lu', 'p-sk1.sk'];
+  const engines = new Engines(cluster, 'phone', []);
+  await engines.start(names.filter((name) => !failing.includes(name)));
+  for (const name of failing) await engines.fail(name);
+  const page = await visit('phone', { viewport: { width: 360, height: 740 } });
+  await eventually(() => page.locator('.mesh-node .mesh-dot.failed').count()).toBe(3);
+  const labels = await page.locator('.mesh-name').allTextContents();
+  expect(labels).toEqual(expect.arrayContaining(failing));
+  expect(labels.length).toBeLessThan(names.length);
+  await picture(page, 'presence-failed');
 });
 
 test('each mesh has its own waiting change, and one that an engine could not apply is confirmed only on purpose', async () => {

@@ -1,5 +1,5 @@
 // Collapsed groups of nodes on the map: a bubble with a name, a count, and a ring that shows the share of present
-// nodes.
+// nodes. The rest of the ring is red if a node has failed, and else grey, like the markers of the nodes.
 
 import type { JSX } from 'preact';
 
@@ -8,7 +8,7 @@ import type { Bubble } from './groups';
 import { truncate, widthOf, type LabelPlacer } from './labels';
 import type { Point } from './layout';
 import { withoutAbsent } from './network';
-import { countPresent, type Observed } from './presence';
+import { countPresent, hasFailed, type Live } from './presence';
 
 export interface PlacedBubble {
   bubble: Bubble;
@@ -24,18 +24,25 @@ function nameOf({ main, groups }: Bubble): string {
 }
 
 interface BubbleMarkerProps extends PlacedBubble {
-  observed: Observed | undefined;
+  live: Live;
   highlighted: Set<string> | undefined;
   onOpen: (bubble: Bubble) => void;
 }
 
-export function BubbleMarker({ bubble, position, observed, highlighted, onOpen }: BubbleMarkerProps): JSX.Element {
+export function BubbleMarker({ bubble, position, live, highlighted, onOpen }: BubbleMarkerProps): JSX.Element {
+  const { observed } = live;
   const nodes = withoutAbsent(bubble.nodes);
   const present = observed ? countPresent(nodes, observed) : nodes.length;
+  const failed = nodes.filter((node) => hasFailed(node, live)).length;
   const radius = radiusOf(bubble);
   const isLit = highlighted && bubble.nodes.some(({ id }) => highlighted.has(id));
   const text = observed ? `${present}/${nodes.length}` : count(nodes.length);
-  const classes = ['mesh-bubble', observed && (present < nodes.length ? 'partial' : 'whole'), present === 0 && 'gone'];
+  const classes = [
+    'mesh-bubble',
+    observed && (present < nodes.length ? 'partial' : 'whole'),
+    present === 0 && 'gone',
+    failed > 0 && 'failed',
+  ];
   return (
     <g
       class={classes.filter(Boolean).join(' ')}
@@ -45,6 +52,7 @@ export function BubbleMarker({ bubble, position, observed, highlighted, onOpen }
       <title>
         {bubble.groups.map(({ name }) => name).join(', ')}: {observed && `${count(present)} present of `}
         {pluralize(nodes.length, 'node')}
+        {failed > 0 && `, ${count(failed)} failed`}
       </title>
       {isLit && <circle class="lit" r={radius + 4} />}
       <circle class="disc" r={radius} />
@@ -58,9 +66,13 @@ export function BubbleMarker({ bubble, position, observed, highlighted, onOpen }
   );
 }
 
-export function bubbleLabel({ bubble, position }: PlacedBubble, placer: LabelPlacer): JSX.Element | undefined {
+export function bubbleLabel(
+  { bubble, position }: PlacedBubble,
+  placer: LabelPlacer,
+  isRequired: boolean,
+): JSX.Element | undefined {
   const text = nameOf(bubble);
-  const middle = placer.placeBeside(position, radiusOf(bubble) + 5, [widthOf(text, 12), 13]);
+  const middle = placer.placeBeside(position, radiusOf(bubble) + 5, [widthOf(text, 12), 13], isRequired);
   return (
     middle && (
       <text key={bubble.main.name} class="mesh-name group" x={middle[0]} y={middle[1]}>

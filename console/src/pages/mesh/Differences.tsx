@@ -14,7 +14,7 @@ export function Differences({ differences }: { differences: Difference[] }): JSX
   return (
     <>
       <ul class="mesh-differences" aria-label="Differences">
-        {differences.slice(0, limit).map(({ id, kind, name, mark, fields }) => (
+        {differences.slice(0, limit).map(({ id, kind, name, mark, fields, isJoinKeyChanged }) => (
           <li key={id}>
             <span class={`mesh-mark ${mark}`} aria-hidden="true">
               {MARK_SIGNS[mark]}
@@ -29,6 +29,7 @@ export function Differences({ differences }: { differences: Difference[] }): JSX
                   {field.name} from {field.before || 'none'} to <strong>{field.after || 'none'}</strong>
                 </div>
               ))}
+              {isJoinKeyChanged && <div>The join key was changed</div>}
             </div>
           </li>
         ))}

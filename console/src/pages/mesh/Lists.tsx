@@ -1,7 +1,7 @@
 // The tables under the map. They have every fact that the map has, for the keyboard and for screen readers too.
 
 import type { JSX } from 'preact';
-import { useState } from 'preact/hooks';
+import { useMemo, useState } from 'preact/hooks';
 
 import { Loaded } from '../../components/Loaded';
 import { Badge, Empty } from '../../components/Notice';
@@ -11,7 +11,7 @@ import { count, time } from '../../format';
 import type { RegionInfo } from '../../generated/meshstore/v1/topology_pb';
 import { hrefWithQuery } from '../../shell/route';
 import { backlogOf, isBacklogHidden, sizeOf, type Backlog, type ServiceInstance } from './health';
-import { causeOf, type Step } from './history';
+import { causeOf, touchedNamesOf, type Step } from './history';
 import { byRegion } from './Lines';
 import { addressOf, byName, coordinatesOf, decimal, withoutAbsent, type Link, type Node } from './network';
 import { countPresent, instancesOn, linkStateOf } from './presence';
@@ -311,7 +311,9 @@ function History({ scene: { steps, step: current } }: { scene: Scene }): JSX.Ele
     { title: 'Reason', cell: ({ reason }) => reason },
     { title: 'Items', cell: ({ edits }) => count(edits.length), isNumber: true },
   ];
-  const searchText = (step: Step): string => `${step.revision} ${time(step.atMs)} ${step.author} ${step.reason}`;
+  const touchedNames = useMemo(() => touchedNamesOf(steps), [steps]);
+  const searchText = (step: Step): string =>
+    [step.revision, time(step.atMs), step.author, causeOf(step), step.reason, touchedNames.get(step)].join(' ');
   const rowKey = ({ revision }: Step): string => String(revision);
   return (
     <Listing label="History" rows={steps.toReversed()} columns={columns} rowKey={rowKey} searchText={searchText} />

@@ -13,13 +13,15 @@ import { LabelPlacer, truncate, widthOf } from './labels';
 import { LARGE_MESH, type Point } from './layout';
 import { byRegion, curveOf, pointOnCurve, type Curve } from './Lines';
 import { MARK_SIGNS, decimal, statusWord, toneOf, type Link, type Node } from './network';
-import { instancesOn, isDrained, linkStateOf, observedAbsence, type LinkState } from './presence';
+import { hasFailed, instancesOn, isDrained, linkStateOf, observedAbsence, type LinkState } from './presence';
 import { selectionHref, type Scene } from './scene';
 import { ABSENCE_LABELS, LINK_STATE_TONES, backlogWords, presenceWords, sinceOf } from './widgets';
 
 /** With more nodes in view than these, only highlighted ones get a label. */
 export const MAX_LABELS = 200;
 const MAX_POINTERS = 6;
+/** This many failed nodes, and as many bubbles with one, are named before all others, even if there is no space. */
+const MAX_FAILURE_LABELS = 10;
 /** Only the largest backlogs in view get a tag. */
 const MAX_TAGS = 60;
 
@@ -113,7 +115,8 @@ export function Markers({
   const inView = all.filter(({ position }) => isWithin(position, size));
   const isCrowded = inView.length > MAX_LABELS;
   const scale = isCrowded ? 0.4 : size[0] < 500 ? 0.75 : 1;
-  const rank = (node: Node): number => (highlighted?.has(node.id) ? 1e6 : 0) + node.links.length;
+  const rank = (node: Node): number =>
+    (hasFailed(node, scene) ? 2e6 : 0) + (highlighted?.has(node.id) ? 1e6 : 0) + node.links.length;
   const markers = inView
     .map((marker) => ({ ...marker, radius: scale * Math.min(4.6 + 0.5 * marker.node.links.length, 9) }))
     .toSorted((one, other) => rank(other.node) - rank(one.node));
@@ -141,6 +144,14 @@ export function Markers({
   const offScreen =
     all.length - inView.length <= MAX_POINTERS ? all.filter(({ position }) => !isWithin(position, size)) : [];
   const pointers = offScreen.map(({ node, position }) => pointer(node, scene, position, curves, placer, size));
+  const failed = markers.filter(({ node }) => hasFailed(node, scene)).slice(0, MAX_FAILURE_LABELS);
+  const failedBubbles = bubbles
+    .filter(({ bubble }) => bubble.nodes.some((node) => hasFailed(node, scene)))
+    .slice(0, MAX_FAILURE_LABELS);
+  const failureNames = [
+    ...failed.map((marker) => nodeLabel(marker, scene, placer, 'failed')),
+    ...failedBubbles.map((bubble) => bubbleLabel(bubble, placer, true)),
+  ];
   const owners = [
     ...markers.map(({ node, ...position }) => ({
       ...position,
@@ -159,9 +170,15 @@ export function Markers({
     .toSorted((one, other) => sizeOf(other.backlog) - sizeOf(one.backlog))
     .slice(0, MAX_TAGS)
     .map((owner) => backlogTag(owner, placer));
-  const groupNames = bubbles.map((bubble) => bubbleLabel(bubble, placer));
-  const named = markers.filter(({ node }) => !isCrowded || highlighted?.has(node.id)).slice(0, MAX_LABELS);
-  const names = named.map((marker) => nodeLabel(marker, scene, placer, highlighted?.has(marker.node.id) === false));
+  const groupNames = bubbles
+    .filter((bubble) => !failedBubbles.includes(bubble))
+    .map((bubble) => bubbleLabel(bubble, placer, false));
+  const isFaint = (node: Node): boolean =>
+    highlighted?.has(node.id) === false || observedAbsence(node, scene) !== undefined;
+  const names = markers
+    .filter((marker) => !failed.includes(marker) && (!isCrowded || highlighted?.has(marker.node.id)))
+    .slice(0, MAX_LABELS)
+    .map((marker) => nodeLabel(marker, scene, placer, isFaint(marker.node) ? 'faint' : ''));
   const regions = isCrowded ? [] : regionNames(markers, placer);
   const costs = curves
     .filter(({ link }) => hasCost(link))
@@ -183,7 +200,7 @@ export function Markers({
           <BubbleMarker
             key={placed.bubble.main.name}
             {...placed}
-            observed={scene.observed}
+            live={scene}
             highlighted={highlighted}
             onOpen={onOpen}
           />
@@ -192,6 +209,7 @@ export function Markers({
       <g>{groupNames}</g>
       <g>{names}</g>
       <g>{tags}</g>
+      <g>{failureNames}</g>
       <g>{pointers}</g>
     </>
   );
@@ -246,7 +264,7 @@ function nodeLabel(
   { node, position, radius }: Marker,
   scene: Scene,
   placer: LabelPlacer,
-  isDimmed: boolean,
+  emphasis: 'failed' | 'faint' | '',
 ): JSX.Element | undefined {
   const text = `${node.mark ? `${MARK_SIGNS[node.mark]} ` : ''}${truncate(node.name)}`;
   const [first, ...others] = serviceNames(node, scene);
@@ -254,13 +272,12 @@ function nodeLabel(
   const gap = radius + (node.mark ? 8 : 6);
   const width = widthOf(text, 12);
   const both = services ? placer.placeBeside(position, gap, [Math.max(width, widthOf(services, 10.5)), 25]) : undefined;
-  const middle = both ?? placer.placeBeside(position, gap, [width, 13]);
+  const middle = both ?? placer.placeBeside(position, gap, [width, 13], emphasis === 'failed');
   if (!middle) return undefined;
   const [x, y] = middle;
-  const isFaint = isDimmed || observedAbsence(node, scene) !== undefined;
   return (
     <g key={node.id}>
-      <text class={`mesh-name ${node.mark ?? ''} ${isFaint ? 'faint' : ''}`} x={x} y={both ? y - 6 : y}>
+      <text class={`mesh-name ${node.mark ?? ''} ${emphasis}`} x={x} y={both ? y - 6 : y}>
         {text}
       </text>
       {both && (

@@ -183,7 +183,7 @@ function Legend({ scene, basemap }: { scene: Scene; basemap: Basemap }): JSX.Ele
       {isLarge && (
         <li>
           <span class="bubble" />
-          {observed ? 'group: present/all' : 'group of nodes'}; click to open
+          {observed ? 'group: present/all, red if a node has failed' : 'group of nodes'}; click to open
         </li>
       )}
       {(['down', 'damped', 'unreported', 'gone'] as const)

@@ -26,6 +26,8 @@ export interface State {
   nodes: Map<string, NodeInfo>;
   routes: Map<string, RouteInfo>;
   regions: Map<string, RegionInfo>;
+  /** The revision that last changed the join key, by the id of the mesh. The key itself is never sent. */
+  joinKeyRevisions: Map<string, bigint>;
 }
 
 /** All changes, oldest first. Later polls fetch only newer changes, and return the same array if there are none. */
@@ -62,28 +64,49 @@ function applyEdit({ meshes, nodes, routes, regions }: State, { item }: Topology
 
 /** All meshes at a revision, or at present if it is omitted. */
 export function stateAt(history: Step[], revision?: bigint): State {
-  const state: State = { meshes: new Map(), nodes: new Map(), routes: new Map(), regions: new Map() };
+  const state: State = {
+    meshes: new Map(),
+    nodes: new Map(),
+    routes: new Map(),
+    regions: new Map(),
+    joinKeyRevisions: new Map(),
+  };
   for (const step of history) {
     if (revision !== undefined && step.revision > revision) break;
-    for (const { before, after } of step.edits) {
+    for (const { before, after, joinKeyChanged } of step.edits) {
       const item = after ?? before;
       if (item) applyEdit(state, item, after !== undefined);
+      if (joinKeyChanged && item?.item.case === 'mesh')
+        state.joinKeyRevisions.set(item.item.value.meshId, step.revision);
     }
   }
   return state;
 }
 
-/** One mesh, its nodes, their routes and their regions. */
-export function restrictToMesh(state: State, meshId: string): State {
+/** The items of these changes, as they were before and after each. */
+export function itemsIn(steps: Step[]): TopologyItem['item'][] {
+  const edits = steps.flatMap((step) => step.edits);
+  return edits.flatMap(({ before, after }) => [before?.item ?? [], after?.item ?? []].flat());
+}
+
+/** The ids of the regions that the nodes of a mesh have ever been in. */
+export function regionsEverOf(steps: Step[], meshId: string): Set<string> {
+  const nodes = itemsIn(steps).flatMap((item) => (item.case === 'node' ? [item.value] : []));
+  return new Set(nodes.filter((node) => node.meshId === meshId).map((node) => node.regionId));
+}
+
+/** One mesh, its nodes, their routes and their regions, or else the regions with the given ids. */
+export function restrictToMesh(state: State, meshId: string, regions?: Set<string>): State {
   const only = <T>(items: Map<string, T>, keep: (item: T) => boolean): Map<string, T> =>
     new Map([...items].filter(([, item]) => keep(item)));
   const nodes = only(state.nodes, (node) => node.meshId === meshId);
-  const regionIds = new Set([...nodes.values()].map((node) => node.regionId));
+  const regionIds = regions ?? new Set([...nodes.values()].map((node) => node.regionId));
   return {
     meshes: only(state.meshes, (mesh) => mesh.meshId === meshId),
     nodes,
     routes: only(state.routes, (route) => nodes.has(route.sourceNodeId)),
     regions: only(state.regions, (region) => regionIds.has(region.regionId)),
+    joinKeyRevisions: state.joinKeyRevisions,
   };
 }
 
@@ -92,14 +115,14 @@ export function stepsOf(history: Step[], meshId: string): Step[] {
   const ids = new Set([meshId]);
   const steps: Step[] = [];
   for (const step of history) {
-    const items = step.edits.flatMap(({ before, after }) => [before?.item, after?.item]);
+    const items = itemsIn([step]);
     for (const item of items) {
-      if (item?.case === 'node' && item.value.meshId === meshId) ids.add(item.value.nodeId).add(item.value.regionId);
+      if (item.case === 'node' && item.value.meshId === meshId) ids.add(item.value.nodeId).add(item.value.regionId);
     }
     const concerns = items.some((item) => {
-      if (item?.case === 'route') return ids.has(item.value.sourceNodeId);
-      if (item?.case === 'region') return ids.has(item.value.regionId);
-      return item?.value?.meshId === meshId;
+      if (item.case === 'route') return ids.has(item.value.sourceNodeId);
+      if (item.case === 'region') return ids.has(item.value.regionId);
+      return item.value?.meshId === meshId;
     });
     const { cause } = step;
     const confirms = cause.case === 'confirmOf' && steps.some(({ revision }) => revision === cause.value);
@@ -128,6 +151,23 @@ export function pendingStepsOf(history: Step[]): Step[] {
 export function meshesOf(history: Step[], step: Step): MeshInfo[] {
   const meshes = [...stateAt(history, step.revision).meshes.values()];
   return meshes.filter(({ meshId }) => stepsOf(history, meshId).includes(step));
+}
+
+/** The names of what each change has touched. A route has the names that its nodes had at the time. */
+export function touchedNamesOf(steps: Step[]): Map<Step, string> {
+  const nodeNames = new Map<string, string>();
+  const namesOf = (item: TopologyItem['item']): (string | undefined)[] => {
+    if (item.case === 'route') return [nodeNames.get(item.value.sourceNodeId), nodeNames.get(item.value.targetNodeId)];
+    if (item.case === 'node') return [item.value.nodeName];
+    return [item.case === 'region' ? item.value.regionName : item.value?.meshName];
+  };
+  const touched = new Map<Step, string>();
+  for (const step of steps) {
+    const items = itemsIn([step]);
+    for (const item of items) if (item.case === 'node') nodeNames.set(item.value.nodeId, item.value.nodeName);
+    touched.set(step, [...new Set(items.flatMap(namesOf))].join(' '));
+  }
+  return touched;
 }
 
 /** What kind of change it was, in words. */

@@ -1,4 +1,4 @@
-// Label placement: no label covers a node or another label. One that does not fit is left out.
+// Label placement: no label covers a node or another label. One that does not fit is left out, unless it is required.
 
 import type { Point } from './layout';
 
@@ -57,8 +57,11 @@ export class LabelPlacer {
     return found;
   }
 
-  /** Reserves space beside a circle: on the side with the fewest lines, and if possible nearer to it than to any other node. */
-  placeBeside([x, y]: Point, radius: number, [width, height]: Point): Point | undefined {
+  /**
+   * Reserves space beside a circle: on the side with the fewest lines, and if possible nearer to it than to any other node.
+   * A required label covers something else if no side is free.
+   */
+  placeBeside([x, y]: Point, radius: number, [width, height]: Point, isRequired = false): Point | undefined {
     const near = this.#lines.filter((point) => Math.abs(point[0] - x) < width + 20 && Math.abs(point[1] - y) < 40);
     const sides = SIDES.map(([right, down]) => {
       const middle: Point = [
@@ -77,14 +80,20 @@ export class LabelPlacer {
       return { middle, penalty: crossing.length + (isMisleading ? 100 : 0) };
     });
     const best = sides.toSorted((one, other) => one.penalty - other.penalty).map(({ middle }) => middle);
-    return this.placeAt(best, [width, height]);
+    const free = this.placeAt(best, [width, height]);
+    if (free || !isRequired) return free;
+    const inside = best.find((middle) => this.#isInside([...middle, width / 2, height / 2]));
+    if (inside) this.#taken.push([...inside, width / 2, height / 2]);
+    return inside;
+  }
+
+  #isInside([x, y, halfWidth, halfHeight]: Box): boolean {
+    return x >= halfWidth && y >= halfHeight && x + halfWidth <= this.#size[0] && y + halfHeight <= this.#size[1];
   }
 
   #isFree([x, y, halfWidth, halfHeight]: Box): boolean {
-    if (x < halfWidth || y < halfHeight || x + halfWidth > this.#size[0] || y + halfHeight > this.#size[1])
-      return false;
-    return this.#taken.every(
-      (box) => Math.abs(box[0] - x) >= box[2] + halfWidth || Math.abs(box[1] - y) >= box[3] + halfHeight,
-    );
+    const isApart = (box: Box): boolean =>
+      Math.abs(box[0] - x) >= box[2] + halfWidth || Math.abs(box[1] - y) >= box[3] + halfHeight;
+    return this.#isInside([x, y, halfWidth, halfHeight]) && this.#taken.every(isApart);
   }
 }

@@ -36,6 +36,7 @@ export interface Difference {
   name: string;
   mark: Mark;
   fields: { name: string; before: string; after: string }[];
+  isJoinKeyChanged?: boolean;
 }
 
 export interface Network {
@@ -166,7 +167,8 @@ export function differencesOf(earlier: State, later: State): Difference[] {
     const fields = Object.entries(facts)
       .map(([field, value]) => ({ name: field, before: old[field] ?? '', after: value }))
       .filter((field) => field.before !== field.after);
-    return fields.length > 0 ? [{ id, kind, name, mark: 'changed', fields }] : [];
+    const isJoinKeyChanged = earlier.joinKeyRevisions.get(id) !== later.joinKeyRevisions.get(id);
+    return fields.length > 0 || isJoinKeyChanged ? [{ id, kind, name, mark: 'changed', fields, isJoinKeyChanged }] : [];
   });
   const rank = ({ kind }: Difference): number => ['mesh', 'node', 'route', 'region'].indexOf(kind);
   return differences.toSorted((one, other) => rank(one) - rank(other) || byName(one, other));

@@ -26,7 +26,7 @@ export interface Graph {
   observed: Observed | undefined;
   /** Increases when the graph changes; 0 until its initial content has arrived. */
   version: number;
-  /** The error that ended the watch of the graph. */
+  /** The error that has ended or denies the watch of the graph. */
   error: ConnectError | undefined;
 }
 
@@ -104,6 +104,10 @@ export interface Live {
 /** `undefined` unless the node is observed to be absent. */
 export function observedAbsence(node: Node, { observed, health }: Live): Absence | undefined {
   return observed?.presences.has(node.id) === false ? absenceOf(node, health) : undefined;
+}
+
+export function hasFailed(node: Node, live: Live): boolean {
+  return observedAbsence(node, live)?.reason === 'failed';
 }
 
 /**

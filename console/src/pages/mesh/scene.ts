@@ -13,8 +13,8 @@ import { client } from '../../shell/api';
 import { useRead, type Read } from '../../shell/read';
 import { hrefWithQuery } from '../../shell/route';
 import { addressesOf, type MeshHealth } from './health';
-import { pendingStepsOf, restrictToMesh, stateAt, stepsOf, type State, type Step } from './history';
-import { differencesOf, networkOf, type Link, type Network, type Node } from './network';
+import { pendingStepsOf, regionsEverOf, restrictToMesh, stateAt, stepsOf, type State, type Step } from './history';
+import { differencesOf, networkOf, type Difference, type Link, type Network, type Node } from './network';
 import { useGraph, type Live } from './presence';
 import {
   fetchEntriesOnPath,
@@ -112,9 +112,13 @@ function snapshotOf(
   const change = step ?? pendingStep;
   if (!change) return { ...snapshot, network: networkOf(now, now, []) };
   const shown = step ? meshAt(step.revision) : now;
-  if (snapshot.comparesWithNow) return { ...snapshot, network: networkOf(shown, now, differencesOf(shown, now)) };
-  const before = meshAt(change.revision - 1n);
-  return { ...snapshot, network: networkOf(shown, before, differencesOf(before, shown)) };
+  // A region outlives the nodes in it, so both sides of a comparison have the same regions in view.
+  const regions = regionsEverOf(steps, meshId);
+  const comparedAt = (revision?: bigint): State => restrictToMesh(stateAt(history, revision), meshId, regions);
+  const between = (from?: bigint, to?: bigint): Difference[] => differencesOf(comparedAt(from), comparedAt(to));
+  if (snapshot.comparesWithNow) return { ...snapshot, network: networkOf(shown, now, between(step?.revision)) };
+  const before = change.revision - 1n;
+  return { ...snapshot, network: networkOf(shown, meshAt(before), between(before, step?.revision)) };
 }
 
 function reportsOf(applied: ShowAppliedResponse | undefined): Map<string, AppliedReport> {

@@ -22,19 +22,21 @@ export interface ShortestPath extends Path, PathQuery {
   result: Read<PathInfo | null>;
 }
 
-function cheapestLink(from: Node, to: Node): Link | undefined {
+type Metric = 'cost' | 'latency';
+
+function shortestLink(from: Node, to: Node, metric: Metric): Link | undefined {
   return from.links
     .filter(({ source, target, info }) => target === to || (source === to && info.bidirectional))
     .filter((link) => !isDrained(link))
-    .toSorted((one, other) => one.info.cost - other.info.cost)[0];
+    .toSorted((one, other) => one.info[metric] - other.info[metric])[0];
 }
 
-function pathAlong(names: string[], network: Network): Path | undefined {
+function pathAlong(names: string[], network: Network, metric: Metric): Path | undefined {
   const nodesByName = new Map(withoutAbsent(network.nodes).map((node) => [node.name, node]));
   const nodes = names.flatMap((name) => nodesByName.get(name) ?? []);
   const links = nodes.flatMap((node, index) => {
     const next = nodes[index + 1];
-    return (next && cheapestLink(node, next)) ?? [];
+    return (next && shortestLink(node, next, metric)) ?? [];
   });
   // The result can be newer or older than the network for a moment.
   return links.length === names.length - 1 ? { nodes, links } : undefined;
@@ -64,7 +66,7 @@ export function useShortestPath(
   return useMemo(() => {
     if (!query) return undefined;
     const ends = network.nodes.filter(({ name }) => name === query.from || name === query.to);
-    const path = result.value && pathAlong(result.value.nodes, network);
+    const path = result.value && pathAlong(result.value.nodes, network, query.byLatency ? 'latency' : 'cost');
     return { ...query, ...(path ?? { nodes: ends, links: [] }), result: result as Read<PathInfo | null> };
   }, [JSON.stringify(query), resultKey, result.error, network]);
 }

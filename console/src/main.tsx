@@ -58,11 +58,7 @@ function Console(): JSX.Element {
             Waiting for the node…
           </p>
         )}
-        {node && !node.isReachable && (
-          <Notice tone="bad" title="No node responds" command="meshstore status">
-            What you see may be out of date. The page keeps trying.
-          </Notice>
-        )}
+        {node && !node.isReachable && <UnreachableNotice node={node} />}
         {node?.isReachable && <QuorumNotice node={node} />}
         {node && (showsPages ? <Page key={title} title={title} route={route} /> : <Login node={node} />)}
       </main>
@@ -84,6 +80,22 @@ function Connection({ node }: { node: ConsoleNode }): JSX.Element {
       </span>
       {node.principal && <LogOut node={node} />}
     </div>
+  );
+}
+
+function UnreachableNotice({ node: { alternative } }: { node: ConsoleNode }): JSX.Element {
+  if (!alternative) {
+    return (
+      <Notice tone="bad" title="No node responds" command="meshstore status">
+        What you see may be out of date. The page keeps trying.
+      </Notice>
+    );
+  }
+  return (
+    <Notice tone="warning" title={`Node ${alternative.nodeId} is up, but does not accept this page`}>
+      Either the node that served this page was removed from the cluster, or node {alternative.nodeId} is starting or
+      stopping. <a href={`${alternative.url}/${location.hash}`}>Go on at node {alternative.nodeId}</a>.
+    </Notice>
   );
 }
 

@@ -11,6 +11,7 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 
 import { alarms } from '../src/pages/cluster/alarms.ts';
 import { callStats, histogramBetween, parse, integerMetric } from '../src/shell/metrics.ts';
 import { HOSTILE, expectSound, launch, open, picture, start, until } from './support/browser.js';
+import { proxyTo } from './support/http.js';
 
 let browser;
 beforeAll(async () => (browser = await launch()));
@@ -137,6 +138,37 @@ describe('Cluster', () => {
     await page.getByText('No node responds').waitFor();
     await cluster.restart(1, 2, 3);
     await page.getByText('Healthy').waitFor();
+  });
+
+  test('removing the node of the page leads to another, and does not show the cluster as dead', async () => {
+    const cluster = await start({ size: 3 });
+    const removed = ((await cluster.leader()) % 3) + 1;
+    const page = await visit(`${cluster.consoles[removed - 1]}/#/cluster`);
+    await page.getByText('3 of 3 nodes respond').waitFor();
+    await cluster.command('member', 'remove', String(removed));
+    await page.getByText('is up, but does not accept this page').waitFor();
+    expect(await page.getByText(/No node responds|Does not respond/).count()).toBe(0);
+    await picture(page, 'cluster-removed');
+    await page.getByRole('link', { name: /^Go on at node/ }).click();
+    await page.getByText('2 of 2 nodes respond').waitFor();
+    await page.getByText('Healthy').waitFor();
+  });
+
+  test('behind a load balancer no node gets the figures of another', async () => {
+    const cluster = await start({ size: 3 });
+    const { origin } = await proxyTo(cluster.consoles, '/mesh');
+    const page = await visit(`${origin}/mesh/`);
+    await page.getByText('A load balancer hides which node responds').waitFor();
+    await page.getByText('3 of 3 nodes respond').waitFor();
+    const leader = await cluster.leader();
+    const expected = [1, 2, 3].map((id) => `Node ${id} ${id === leader ? 'Leader' : 'Follower'}`);
+    const headings = () => page.getByRole('heading', { name: /^Node/ }).allTextContents();
+    await expect.poll(headings, { timeout: 60_000 }).toEqual(expected);
+    for (let response = 0; response < 6; response += 1) {
+      await page.waitForResponse('**/meshstore.v1.Cluster/Status');
+      expect(await headings()).toEqual(expected);
+    }
+    await picture(page, 'cluster-balanced');
   });
 
   test('a node that the browser cannot call, or cannot reach at all, is not taken for dead', async () => {

@@ -23,13 +23,20 @@ export interface ConsoleInfo {
   /** The URL of the `meshstore dev` supervisor, if it started the node. */
   supervisorUrl?: string | null;
   /** The consoles of all members, this one too. */
-  consoles: { nodeId: string; url: string }[];
+  consoles: MemberConsole[];
+}
+
+export interface MemberConsole {
+  nodeId: string;
+  url: string;
 }
 
 export interface ConsoleNode extends ConsoleInfo {
   url: string;
-  /** False: no node responds, and this is the last one that did. */
+  /** False: no node responds to this page, and this is the last one that did. */
   isReachable: boolean;
+  /** While none is reachable: a member that is up nevertheless. Members refuse a page whose node was removed. */
+  alternative?: MemberConsole;
 }
 
 const POLL_INTERVAL_MS = 500;
@@ -51,7 +58,7 @@ let callableOrigins: Set<string> | undefined;
  * The consoles that the page may call. Behind a proxy or a tunnel this is only the page's own console, since the other
  * nodes do not know its origin.
  */
-function callableConsoles({ nodeId, consoles }: ConsoleInfo): ConsoleInfo['consoles'] {
+function callableConsoles({ nodeId, consoles }: ConsoleInfo): MemberConsole[] {
   const members = consoles.map((member) => ({ ...member, url: new URL(member.url).origin }));
   const origins = members.map(({ url }) => url);
   callableOrigins ??= new Set(origins.includes(PAGE_URL) ? origins : []);
@@ -100,6 +107,14 @@ async function selectNode(last: ConsoleNode | undefined): Promise<ConsoleNode> {
   return Promise.any(usable).catch(() => Promise.any(requests));
 }
 
+/** The first other member that is up. Without CORS the page cannot read a response, but learns that there is one. */
+async function findAlternative({ consoles }: ConsoleNode): Promise<MemberConsole | undefined> {
+  const request = { mode: 'no-cors', cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT_MS) } as const;
+  const others = consoles.filter(({ url }) => url !== PAGE_URL);
+  const responses = await Promise.allSettled(others.map(({ url }) => fetch(`${url}/livez`, request)));
+  return others.find((_, index) => responses[index]?.status === 'fulfilled');
+}
+
 /** Refreshes are numbered, because they can overlap. */
 let lastStarted = 0;
 let lastApplied = 0;
@@ -109,7 +124,9 @@ export async function refreshCurrentNode(): Promise<void> {
   lastStarted += 1;
   const sequence = lastStarted;
   const last = currentNode.value;
-  const next = await selectNode(last).catch(() => last && { ...last, isReachable: false });
+  const next = await selectNode(last).catch(
+    async () => last && { ...last, isReachable: false, alternative: await findAlternative(last) },
+  );
   // A response from before a login must not replace one from after it.
   if (sequence < lastApplied) return;
   lastApplied = sequence;

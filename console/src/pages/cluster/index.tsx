@@ -16,7 +16,7 @@ import { Fact } from './Fact';
 import { Faults } from './Faults';
 import { overview, type Member } from './members';
 import { NodeCard } from './NodeCard';
-import { useProbes } from './probes';
+import { isBalanced, useProbes } from './probes';
 import { Traffic } from './Traffic';
 
 export function ClusterPage(): JSX.Element {
@@ -26,6 +26,9 @@ export function ClusterPage(): JSX.Element {
   });
   const cluster = overview(useProbes(), memberList, node?.consoles.map(({ nodeId }) => nodeId) ?? []);
   const activeAlarms = alarms(cluster);
+  const isBehindBalancer = useObservable(isBalanced);
+  // Nodes that refuse this page would look dead. `main.tsx` leads to one of them.
+  if (node?.alternative) return <h1>Cluster</h1>;
   return (
     <>
       <div class="row apart">
@@ -50,7 +53,14 @@ export function ClusterPage(): JSX.Element {
           ))}
         </section>
       )}
-      <Traffic />
+      {isBehindBalancer ? (
+        <p class="quiet">
+          A load balancer hides which node responds, so rates and memory are not shown. They need sticky sessions, or
+          the address of a node.
+        </p>
+      ) : (
+        <Traffic />
+      )}
     </>
   );
 }
@@ -72,9 +82,10 @@ function Summary({ members, activeAlarms }: { members: Member[]; activeAlarms: A
 
 function Totals({ status }: { status: StatusResponse | undefined }): JSX.Element {
   const total = (of: 'records' | 'bytes'): bigint => (status?.keyspaces ?? []).reduce((sum, one) => sum + one[of], 0n);
+  // Without `read cluster` a status has no sizes.
+  const hasSizes = !status || status.keyspaces.length > 0;
   const facts = {
-    Records: count(total('records')),
-    Size: bytes(total('bytes')),
+    ...(hasSizes && { Records: count(total('records')), Size: bytes(total('bytes')) }),
     Revision: count(status?.revision ?? 0),
     Term: count(status?.term ?? 0),
     Version: status?.version,

@@ -34,6 +34,9 @@ export interface Probe {
 /** The latest probe results, keyed by node id. */
 export const probes = new Observable<ReadonlyMap<string, Probe>>(new Map());
 
+/** Whether different nodes have responded at the only URL that the page may call, which is thus that of a load balancer. */
+export const isBalanced = new Observable(false);
+
 type UpdateProbe = (fields: Probe) => void;
 
 /** Keeps `probes` up to date while the component is mounted. */
@@ -42,19 +45,30 @@ export function useProbes(): ReadonlyMap<string, Probe> {
   // For the current node, use the URL in the address bar: it may be the only one that works, as with a tunnel.
   const urls = new Map(node?.consoles.map(({ nodeId, url }) => [nodeId, url]));
   if (node) urls.set(node.nodeId, node.url);
+  const balancerUrl = useObservable(isBalanced) ? node?.url : undefined;
+  if (balancerUrl) urls.clear();
   useEffect(() => {
     const controller = new AbortController();
+    if (balancerUrl) {
+      probes.value = new Map();
+      void poll(() => readStatusOfAnyNode(balancerUrl, controller.signal), READINESS_INTERVAL_MS, controller.signal);
+    }
     for (const [id, url] of urls) {
       const update: UpdateProbe = (fields) => {
         if (!controller.signal.aborted)
           probes.value = new Map(probes.value).set(id, { ...probes.value.get(id), ...fields });
       };
+      const readStatus = async (): Promise<void> => {
+        const status = await statusAt(url);
+        if (status && urls.size === 1 && String(status.nodeId) !== id) isBalanced.value = true;
+        else update({ status });
+      };
       void poll(() => checkReadiness(url, update), READINESS_INTERVAL_MS, controller.signal);
       void poll(metricsReader(url, update), METRICS_INTERVAL_MS, controller.signal);
-      void poll(() => statusAt(url).then((status) => update({ status })), METRICS_INTERVAL_MS, controller.signal);
+      void poll(readStatus, METRICS_INTERVAL_MS, controller.signal);
     }
     return () => controller.abort();
-  }, [JSON.stringify([...urls])]);
+  }, [JSON.stringify([...urls]), balancerUrl]);
   useEffect(() => () => void (probes.value = new Map()), []);
   return useObservable(probes);
 }
@@ -64,6 +78,12 @@ export async function statusAt(url: string, timeoutMs = TIMEOUT_MS): Promise<Sta
   const node = currentNode.value?.url === url ? currentNode.value : await fetchNode(url, timeoutMs);
   if (!hasAccess(node)) return undefined;
   return client(Cluster, node).status({}, { timeoutMs });
+}
+
+/** Behind a load balancer only a status can be used: readiness and metrics do not say whose they are. */
+async function readStatusOfAnyNode(url: string, signal: AbortSignal): Promise<void> {
+  const status = await statusAt(url);
+  if (status && !signal.aborted) probes.value = new Map(probes.value).set(String(status.nodeId), { status });
 }
 
 /** Runs `step` at a fixed rate, without drift, so that all nodes are polled together and their positions are comparable. */

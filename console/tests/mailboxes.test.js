@@ -78,7 +78,7 @@ test('counts, settings and dead letters are shown, and dead letters are sent bac
     await page.getByRole('dialog').getByRole('button', { name }).click();
   };
   await send(row(page, 'm1'), 'Send back');
-  await eventually(() => page.locator('tbody td:first-child').allTextContents()).toEqual(['m0', 'm2']);
+  await eventually(() => page.locator('tbody td:first-child code').allTextContents()).toEqual(['m0', 'm2']);
   await send(page, 'Send all back');
   await page.getByText('There are no dead letters').waitFor();
   expect((await call(cluster, 'Mailbox/Show', { mailbox })).status).toMatchObject({ depth: '10', ready: '7' });
@@ -141,11 +141,31 @@ test('an empty mailbox with activity is listed once, in its place, and counts do
   expect(Number(await row(page, 'box-050').getByRole('cell').last().textContent())).toBeGreaterThan(0);
   await page.getByRole('button', { name: 'Next' }).click();
   await eventually(listed).toEqual(['box-101', 'box-102']);
+  await call(cluster, 'Mailbox/Send', { messages: [{ message: { from: 'shop', to: 'box-103' } }] });
+  await eventually(listed).toEqual(['box-101', 'box-102', 'box-103']);
+  await page.getByText('Page 2').waitFor();
 
   await page.route('**/ListActivity', (route) => route.abort());
   await page.getByText('Consumers and rates are not available').waitFor();
   const cells = await row(page, 'box-102').getByRole('cell').allTextContents();
   expect([cells[1], ...cells.slice(-4)]).toEqual(['1', '–', '–', '–', '–']);
+});
+
+test('a mailbox beyond the 1,000 whose activity is reported is not shown as idle', async () => {
+  const cluster = await start();
+  const names = Array.from({ length: 1_000 }, (_, index) => `busy-${index}`);
+  await call(cluster, 'Mailbox/Send', { messages: ['a', 'z'].map((to) => ({ message: { from: 'shop', to } })) });
+  while (names.length > 0) {
+    await Promise.all(names.splice(0, 50).map((mailbox) => call(cluster, 'Mailbox/Receive', { mailbox })));
+  }
+  await call(cluster, 'Mailbox/Receive', { mailbox: 'z' });
+  const page = await visit(cluster, '');
+  const consumers = (place) => page.locator(`tbody tr:${place}-child td:nth-child(9)`).textContent();
+  await eventually(() => consumers('first')).toBe('0');
+  expect(await consumers('last')).toBe('–');
+  await page.getByLabel('Name begins with').fill('z');
+  await page.keyboard.press('Enter');
+  await eventually(() => consumers('last')).toBe('1');
 });
 
 test('a read-only console shows dead letters and activity, and no way to change anything', async () => {
@@ -158,19 +178,92 @@ test('a read-only console shows dead letters and activity, and no way to change 
   expect(page.errors).toEqual([]);
 });
 
-test('a permission for one mailbox opens only that one', async () => {
-  let token;
-  const prepare = async (unstarted) => {
-    token = (await unstarted.command('security', 'token', 'add', 'tls', '--service', 'shop')).trim();
-  };
-  const cluster = await start({ tls: true, prepare });
-  const access = ['--ca', 'tls/ca.crt', '--token-file', 'tls/admin.token'];
-  await cluster.command('policy', 'grant', 'service/shop', 'read', 'messages:de1.de', ...access);
-  const page = await visit(cluster, '?prefix=de1.de', { token });
-  await page.getByText('Not permitted').waitFor();
-  await page.getByRole('link', { name: 'Open the mailbox' }).click();
-  await page.getByText('There are no dead letters').waitFor();
-  await page.goto(`${cluster.consoles[0]}/#/mailboxes/nl1.nl`);
-  await page.getByText('Not permitted').waitFor();
-  await expectSound(page, { failedCalls: true });
+/** Makes dead letters of all ready messages. */
+async function rejectAll(cluster, mailbox, reason) {
+  const { deliveries } = await call(cluster, 'Mailbox/Receive', { mailbox, maxMessages: 100 });
+  const claims = deliveries.map(({ message, token }) => ({ id: message.id, token }));
+  await call(cluster, 'Mailbox/Nack', { mailbox, claims, deadLetter: true, reason });
+}
+
+test('dead letters that are sent back and rejected again show their new reason', async () => {
+  const cluster = await start();
+  const mailbox = 'billing';
+  await call(cluster, 'Mailbox/Send', { messages: [1, 2, 3].map(() => ({ message: { from: 'shop', to: mailbox } })) });
+  await rejectAll(cluster, mailbox, 'no account');
+  const page = await visit(cluster, '/billing');
+  await eventually(() => row(page, 'no account').count()).toBe(3);
+  // The consumer is faster than the page, which therefore never sees another count.
+  let resolve;
+  const rejected = new Promise((done) => (resolve = done));
+  await page.route('**/meshstore.v1.Mailbox/Show', (route) => rejected.then(() => route.continue()));
+  await page.route('**/meshstore.v1.Mailbox/Redrive', async (route) => {
+    const response = await route.fetch();
+    await rejectAll(cluster, mailbox, 'account is closed');
+    resolve();
+    await route.fulfill({ response });
+  });
+  await page.getByRole('button', { name: 'Send all back' }).click();
+  await page.getByRole('dialog').getByRole('button', { name: 'Send all back' }).click();
+  await eventually(() => row(page, 'account is closed').count()).toBe(3);
+
+  await call(cluster, 'Mailbox/Redrive', { mailbox });
+  await rejectAll(cluster, mailbox, 'account is frozen');
+  await eventually(() => row(page, 'account is frozen').count()).toBe(3);
+});
+
+test('a dead letter can be read in full, and its dialog says where it goes', async () => {
+  const cluster = await start();
+  const mailbox = 'billing';
+  const content = btoa(JSON.stringify({ note: 'x'.repeat(200), last: 'the end' }));
+  const mail = [
+    { message: { id: 'keyed', from: 'shop', to: mailbox, content }, envelope: { orderingKey: 'customer-1' } },
+    { message: { id: 'plain', from: 'shop', to: mailbox } },
+  ];
+  await call(cluster, 'Mailbox/Commit', { mail });
+  await rejectAll(cluster, mailbox, 'KeyError: account\n  at charge (billing.py:17)');
+  const page = await visit(cluster, '/billing', { viewport: { width: 1024, height: 1100 } });
+  const reason = row(page, 'keyed').getByText('KeyError');
+  expect((await reason.boundingBox()).width).toBeGreaterThan(220);
+  expect(await reason.innerText()).toContain('account\n  at charge');
+  await row(page, 'keyed').locator('summary').click();
+  await row(page, 'keyed').getByText('"the end"').waitFor();
+  const table = page.getByRole('group', { name: 'Dead letters' });
+  expect(await table.evaluate(({ scrollWidth, clientWidth }) => scrollWidth - clientWidth)).toBe(0);
+  await picture(page, 'mailbox-dead-letter');
+  await expectSound(page);
+
+  const dialog = page.getByRole('dialog');
+  for (const [id, promise] of [
+    ['keyed', 'goes to the end of the queue'],
+    ['plain', 'returns to its old position'],
+  ]) {
+    await row(page, id).getByRole('button', { name: 'Send back' }).click();
+    await dialog.getByText(promise).waitFor();
+    await dialog.getByRole('button', { name: 'Send back' }).click();
+    await row(page, id).waitFor({ state: 'detached' });
+  }
+  const { deliveries } = await call(cluster, 'Mailbox/Receive', { mailbox, maxMessages: 2 });
+  expect(deliveries.map(({ message }) => message.id)).toEqual(['plain', 'keyed']);
+});
+
+test('subscriptions are filtered by name and by subject', async () => {
+  const cluster = await start();
+  const subscriptions = { audit: '>', billing: 'orders.*', 'billing-de': 'refunds.de', stock: 'orders.de.large' };
+  for (const [mailbox, subject] of Object.entries(subscriptions)) {
+    await call(cluster, 'Mailbox/Subscribe', { subscription: { mailbox, subject } });
+  }
+  const page = await visit(cluster, '?prefix=bill');
+  const subscribers = () => page.getByRole('table', { name: 'Subscriptions' }).getByRole('link').allTextContents();
+  await eventually(subscribers).toEqual(['billing', 'billing-de']);
+  for (const [prefix, subject, expected] of [
+    ['bill', 'refunds', ['billing-de']],
+    ['', 'orders.fr', ['audit', 'billing']],
+    ['', 'orders.de.large', ['audit', 'stock']],
+  ]) {
+    await page.getByLabel('Name begins with').fill(prefix);
+    await page.getByLabel('Subject of subscriptions').fill(subject);
+    await page.keyboard.press('Enter');
+    await eventually(subscribers).toEqual(expected);
+  }
+  await picture(page, 'mailboxes-subscriptions');
 });

@@ -11,8 +11,8 @@ interface PagedProps<Page> {
   /** The list restarts at its first page when this changes. Its elements must be JSON. */
   queryKey: unknown[];
   fetcher: (cursor: string, call: { signal: AbortSignal }) => Promise<Page>;
-  /** The first page is read again when this changes. Later pages keep the revision of the first. */
-  reloadOn?: unknown;
+  /** Polls the page that is shown. Without it, all pages show the revision of the first. */
+  everyMs?: number;
   /** `restart` returns to the first page and reloads it. */
   children: (page: Page, restart: () => void) => ComponentChildren;
 }
@@ -21,26 +21,50 @@ export function Paged<Page extends { nextCursor: string }>(props: PagedProps<Pag
   return <Pages key={JSON.stringify(props.queryKey)} {...props} />;
 }
 
-function Pages<Page extends { nextCursor: string }>({ fetcher, reloadOn, children }: PagedProps<Page>): JSX.Element {
-  const [cursors, setCursors] = useState<string[]>([]);
-  const cursor = cursors.at(-1) ?? '';
-  const read = useRead((call) => fetcher(cursor, call), [cursor], { reloadOn: cursor ? undefined : reloadOn });
-  const next = read.value?.nextCursor;
+/** A page, and the cursors that lead to it from the first. */
+interface Reached<Page> {
+  page: Page;
+  cursors: string[];
+}
+
+/** Reads a page anew, or the last one if the list has shrunk. A cursor is bound to its revision, so it takes all pages before. */
+async function reach<Page extends { nextCursor: string }>(
+  index: number,
+  fetchPage: (cursor: string) => Promise<Page>,
+): Promise<Reached<Page>> {
+  const cursors: string[] = [];
+  let page = await fetchPage('');
+  while (cursors.length < index && page.nextCursor) {
+    cursors.push(page.nextCursor);
+    page = await fetchPage(page.nextCursor);
+  }
+  return { page, cursors };
+}
+
+function Pages<Page extends { nextCursor: string }>({ fetcher, everyMs, children }: PagedProps<Page>): JSX.Element {
+  const [wanted, setWanted] = useState<string[]>([]);
+  const fetchWanted = async (call: { signal: AbortSignal }): Promise<Reached<Page>> =>
+    everyMs === undefined
+      ? { page: await fetcher(wanted.at(-1) ?? '', call), cursors: wanted }
+      : reach(wanted.length, (cursor) => fetcher(cursor, call));
+  const read = useRead(fetchWanted, [wanted], { everyMs });
+  const cursors = read.value?.cursors ?? wanted;
+  const next = read.value?.page.nextCursor;
   const restart = (): void => {
-    setCursors([]);
+    setWanted([]);
     read.reload();
   };
   return (
     <>
-      <Loaded read={read}>{(page) => children(page, restart)}</Loaded>
-      {(cursor || next) && (
+      <Loaded read={read}>{({ page }) => children(page, restart)}</Loaded>
+      {(cursors.length > 0 || next) && (
         <div class="row end">
           {read.error?.code === Code.OutOfRange && <button onClick={restart}>Start again</button>}
-          <button aria-disabled={!cursor} onClick={() => setCursors(cursors.slice(0, -1))}>
+          <button aria-disabled={cursors.length === 0} onClick={() => setWanted(cursors.slice(0, -1))}>
             Previous
           </button>
           <span class="quiet">Page {cursors.length + 1}</span>
-          <button aria-disabled={!next} onClick={() => next && setCursors([...cursors, next])}>
+          <button aria-disabled={!next} onClick={() => next && setWanted([...cursors, next])}>
             Next
           </button>
         </div>

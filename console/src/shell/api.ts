@@ -22,9 +22,9 @@ export async function postToNode(path: string, request: RequestInit, node?: Cons
   const target = node ?? currentNode.value;
   if (!target) throw new ConnectError('no node has responded yet', Code.Unavailable);
   return postWithFreshToken(target, path, request).catch((error: unknown) => {
-    throw request.signal?.aborted
-      ? error
-      : new ConnectError(`node ${target.nodeId} does not respond`, Code.Unavailable);
+    if (request.signal?.aborted) throw error;
+    const reason = target.alternative ? 'no node accepts this page' : `node ${target.nodeId} does not respond`;
+    throw new ConnectError(reason, Code.Unavailable);
   });
 }
 
@@ -50,4 +50,30 @@ export async function allPages<T>(page: (cursor: string) => Promise<{ items: T[]
     cursor = nextCursor;
   } while (cursor);
   return pages.flat();
+}
+
+/** After this many calls without a full page, the user decides whether a search goes on. */
+const MAX_SEARCH_CALLS = 20;
+const SEARCH_BATCH = 500;
+
+interface Search<T> {
+  cursor: string;
+  pageSize: number;
+  /** A filter that the node cannot apply. */
+  matches: ((item: T) => boolean) | undefined;
+  list: (page: { cursor: string; limit: number }) => Promise<{ items: T[]; nextCursor: string }>;
+}
+
+/** The next matches in a list. There may be more than `pageSize`, since the cursor is past them, or none before the end. */
+export async function searchPage<T>(search: Search<T>): Promise<{ rows: T[]; nextCursor: string }> {
+  const { pageSize, matches, list } = search;
+  const rows: T[] = [];
+  let { cursor } = search;
+  for (let calls = 0; calls < MAX_SEARCH_CALLS && rows.length < pageSize; calls += 1) {
+    const { items, nextCursor } = await list({ cursor, limit: matches ? SEARCH_BATCH : pageSize - rows.length });
+    rows.push(...(matches ? items.filter(matches) : items));
+    cursor = nextCursor;
+    if (!cursor) break;
+  }
+  return { rows, nextCursor: cursor };
 }

@@ -10,14 +10,10 @@ import type { MessageInitShape } from '@bufbuild/protobuf';
 import { Watch, type WatchRequestSchema, type WatchResponse } from '../generated/meshstore/v1/watch_pb';
 
 const RETRY_MS = 500;
+/** A poll or a watch that is denied goes on at this interval, since the permission may be granted meanwhile. */
+const DENIED_RETRY_MS = 3_000;
 /** The errors that end a watch for good. After any other, such as a broken or lagging stream, it is restarted. */
-const FINAL_WATCH_ERRORS = [
-  Code.PermissionDenied,
-  Code.Unauthenticated,
-  Code.NotFound,
-  Code.InvalidArgument,
-  Code.Unimplemented,
-];
+const FINAL_WATCH_ERRORS = [Code.Unauthenticated, Code.NotFound, Code.InvalidArgument, Code.Unimplemented];
 
 export interface Read<T> {
   /** The last result for this query key; `undefined` before the first. */
@@ -65,6 +61,7 @@ export function useRead<T>(
         // A query that has timed out twice in a row is not retried: it would time out again.
         pauseMs = isRetryable && timeouts < 2 ? RETRY_MS : undefined;
         if (isRetryable) pauseMs ??= everyMs;
+        if (error.code === Code.PermissionDenied && everyMs !== undefined) pauseMs = Math.max(everyMs, DENIED_RETRY_MS);
       }
       if (pauseMs !== undefined && !controller.signal.aborted) timer = setTimeout(read, pauseMs);
     };
@@ -89,7 +86,7 @@ export interface Watcher {
 }
 
 /**
- * Runs a watch, and restarts it when it is interrupted. Returns the error that ended it permanently.
+ * Runs a watch, and restarts it when it is interrupted. Returns the error that has ended it, or that denies it.
  *
  * A browser opens at most six connections to a node across all its tabs, and a watch occupies one. So a hidden tab
  * closes its watches, and a page should have no more than two.
@@ -117,16 +114,22 @@ export function useWatch(
     setFailure(undefined);
     void (async () => {
       while (!controller.signal.aborted) {
+        let pauseMs = RETRY_MS;
         try {
           for await (const message of client(Watch).watch(request, { signal: controller.signal })) {
+            if (message.told.case === 'started') setFailure(undefined);
             if (watcher.onMessage(message)) changed();
           }
         } catch (thrown) {
           if (controller.signal.aborted) return;
           const error = ConnectError.from(thrown);
           if (FINAL_WATCH_ERRORS.includes(error.code)) return setFailure(error);
+          if (error.code === Code.PermissionDenied) {
+            setFailure(error);
+            pauseMs = DENIED_RETRY_MS;
+          }
         }
-        await new Promise((resume) => setTimeout(resume, RETRY_MS));
+        await new Promise((resume) => setTimeout(resume, pauseMs));
       }
     })();
     return () => {

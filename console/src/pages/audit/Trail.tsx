@@ -9,13 +9,11 @@ import { Paged } from '../../components/Paged';
 import { Table, type Column } from '../../components/Table';
 import { count, time } from '../../format';
 import { Audit, AuditOutcome, type AuditedOperation } from '../../generated/meshstore/v1/audit_pb';
-import { client } from '../../shell/api';
+import { client, searchPage } from '../../shell/api';
 import { hrefOf, hrefWithQuery, type Route } from '../../shell/route';
 import { WRITE_OPERATIONS, OTHER_OPERATIONS, isChange, reasonOf } from './operations';
 
 const PAGE_SIZE = 50;
-/** The audit log has no indexes, so a search is a scan. After this many calls the user decides whether to go on. */
-const MAX_CALLS = 20;
 /** A pseudo-operation that selects all writes. The node has no such filter, so it is applied here. */
 const ALL_CHANGES = 'changes';
 
@@ -38,7 +36,16 @@ function parseEpochMs(text: string | null): bigint | undefined {
   return Number.isNaN(epochMs) ? undefined : BigInt(Math.max(epochMs, 0));
 }
 
-async function fetchPage(query: URLSearchParams, startCursor: string, call: { signal: AbortSignal }) {
+/** Whether a recorded filter contains this text, as it is or escaped as in a JSON string. */
+function mentions(filter: string, text: string): boolean {
+  return filter.includes(text) || filter.includes(JSON.stringify(text).slice(1, -1));
+}
+
+function fetchPage(
+  query: URLSearchParams,
+  cursor: string,
+  call: { signal: AbortSignal },
+): Promise<{ rows: AuditedOperation[]; nextCursor: string }> {
   const text = (name: string): string => query.get(name) ?? '';
   const onlyChanges = text('operation') === ALL_CHANGES;
   const filter = {
@@ -51,17 +58,17 @@ async function fetchPage(query: URLSearchParams, startCursor: string, call: { si
     outcome: OUTCOMES.get(text('outcome')),
     lastFirst: true,
   };
-  const rows: AuditedOperation[] = [];
-  let cursor = startCursor;
-  for (let calls = 0; calls < MAX_CALLS && rows.length < PAGE_SIZE; calls += 1) {
-    // Many rows are filtered out here, so more are fetched. Surplus rows are kept, because the cursor is past them.
-    const page = { cursor, limit: onlyChanges ? 5 * PAGE_SIZE : PAGE_SIZE - rows.length };
-    const { operations, nextCursor } = await client(Audit).list({ ...filter, page }, call);
-    rows.push(...operations.filter(({ operation }) => !onlyChanges || isChange(operation)));
-    cursor = nextCursor;
-    if (!cursor) break;
-  }
-  return { rows, nextCursor: cursor };
+  const matches = (row: AuditedOperation): boolean =>
+    (!onlyChanges || isChange(row.operation)) && mentions(row.filter, text('text'));
+  return searchPage({
+    cursor,
+    pageSize: PAGE_SIZE,
+    matches: onlyChanges || text('text') ? matches : undefined,
+    list: async (page) => {
+      const { operations, nextCursor } = await client(Audit).list({ ...filter, page }, call);
+      return { items: operations, nextCursor };
+    },
+  });
 }
 
 export function Trail(route: Route): JSX.Element {
@@ -72,6 +79,12 @@ export function Trail(route: Route): JSX.Element {
       <FilterForm route={route} verb="Show" onRepeat={() => setReloads(reloads + 1)}>
         <Fields />
       </FilterForm>
+      {query.has('text') && (
+        <p class="quiet">
+          The trail has the filters of requests, not their documents. So an id finds the requests that name it, but no
+          insert, and none that selected the document by another field.
+        </p>
+      )}
       <Paged queryKey={[String(query), reloads]} fetcher={(cursor, call) => fetchPage(query, cursor, call)}>
         {({ rows, nextCursor }) => {
           if (rows.length > 0) return <Table label="Operations" columns={COLUMNS} rows={rows} rowKey={recordId} />;
@@ -98,6 +111,10 @@ function Fields(): JSX.Element {
       <label>
         Collection
         <input name="collection" placeholder="shop.orders" />
+      </label>
+      <label>
+        Id or text in filter
+        <input name="text" placeholder="order-17" />
       </label>
       <label>
         Operation
@@ -159,9 +176,16 @@ const COLUMNS: Column<AuditedOperation>[] = [
       </>
     ),
   },
-  { title: 'Did', cell: ({ operation }) => (isChange(operation) ? <strong>{operation}</strong> : operation) },
+  {
+    title: 'Did',
+    cell: (row) => (isChange(row.operation) && row.count > 0n ? <strong>{row.operation}</strong> : row.operation),
+  },
   { title: 'Collection', cell: ({ collection }) => filterLink('collection', collection) },
-  { title: 'Count', isNumber: true, cell: (row) => (row.count > 0n ? count(row.count) : '') },
+  {
+    title: 'Count',
+    isNumber: true,
+    cell: (row) => (row.outcome === AuditOutcome.DONE || row.count > 0n) && count(row.count),
+  },
   { title: 'Outcome', cell: (row) => <Outcome row={row} /> },
   { title: 'Details', cell: (row) => <Details row={row} /> },
 ];

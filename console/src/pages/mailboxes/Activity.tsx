@@ -12,6 +12,9 @@ import { EVERY_MS } from './Counts';
 /** The mailboxes that were consumed in the last minute, keyed by name. */
 export type Activity = Map<string, MailboxActivity>;
 
+/** The node reports the activity of only so many mailboxes, the first by name. */
+const MAX_REPORTED = 1_000;
+
 /** The formatter of each figure, keyed by title. A mailbox without an activity entry is idle. */
 const FIGURES: Record<string, (activity: MailboxActivity | undefined) => string> = {
   Consumers: (activity) => count(activity?.consumers ?? 0),
@@ -32,10 +35,16 @@ export function useActivity(prefix: string): Read<Activity> {
   return read.error ? { ...read, value: undefined } : read;
 }
 
+/** Whether the report reaches as far as this name. */
+function isReported(mailbox: string, activity: Activity): boolean {
+  return activity.size < MAX_REPORTED || [...activity.keys()].some((name) => name > mailbox);
+}
+
 /** The figures of a mailbox, keyed by title; dashes while they are unknown. */
 export function activityFiguresOf(mailbox: string, activity: Activity | undefined): Record<string, string> {
+  const isKnown = activity !== undefined && (activity.has(mailbox) || isReported(mailbox, activity));
   return Object.fromEntries(
-    Object.entries(FIGURES).map(([title, figure]) => [title, activity ? figure(activity.get(mailbox)) : '–']),
+    Object.entries(FIGURES).map(([title, figure]) => [title, isKnown ? figure(activity.get(mailbox)) : '–']),
   );
 }
 

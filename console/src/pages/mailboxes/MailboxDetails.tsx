@@ -1,30 +1,20 @@
-// One mailbox: its counts, activity, settings and subscriptions, and its dead letters, which can be redriven.
+// One mailbox: its counts, activity, settings and subscriptions, and its dead letters.
 
 import type { JSX } from 'preact';
 
 import { ChangeButton } from '../../components/ChangeButton';
 import { Loaded } from '../../components/Loaded';
-import { Empty } from '../../components/Notice';
-import { Paged } from '../../components/Paged';
-import { Table, type Column } from '../../components/Table';
-import { count, duration, pluralize, time } from '../../format';
-import {
-  Mailbox,
-  MailboxSettings_WhenFull,
-  type DeadLetter,
-  type MailboxSettings,
-} from '../../generated/meshstore/v1/mailbox_pb';
+import { duration, pluralize } from '../../format';
+import { Mailbox, MailboxSettings_WhenFull, type MailboxSettings } from '../../generated/meshstore/v1/mailbox_pb';
 import { client } from '../../shell/api';
 import { useRead } from '../../shell/read';
 import { hrefOf } from '../../shell/route';
-import { BriefContent } from '../data/Content';
-import { messageItem } from '../data/sources';
 import { ActivityFailure, activityFiguresOf, useActivity } from './Activity';
 import { EVERY_MS, Figures, discardedFiguresOf, figuresOf } from './Counts';
-import { EnvelopeFacts } from './EnvelopeFacts';
+import { DeadLetters } from './DeadLetters';
+import { purge } from './purge';
 import { Subscriptions } from './Subscriptions';
 
-const PAGE_SIZE = 50;
 const DEFAULT_CLAIM_MS = 30_000;
 const DEFAULT_DEDUP_WINDOW_MS = 120_000;
 
@@ -71,7 +61,7 @@ export function MailboxDetails({ mailbox }: { mailbox: string }): JSX.Element {
               </section>
               <Settings settings={settings} />
             </div>
-            <Subscriptions mailbox={mailbox} reloadOn={read.value} />
+            <Subscriptions mailbox={mailbox} />
             <DeadLetters mailbox={mailbox} total={status?.deadLetters ?? 0n} onChange={read.reload} />
           </>
         )}
@@ -112,102 +102,6 @@ function Settings({ settings }: { settings: MailboxSettings | undefined }): JSX.
           <dd key={`${name}.`}>{value}</dd>,
         ])}
       </dl>
-    </section>
-  );
-}
-
-/** Purges a mailbox. Messages that arrive meanwhile are kept, so the loop ends however fast they arrive. */
-async function purge(mailbox: string, { deadLettersOnly = false } = {}): Promise<void> {
-  let untilRevision = 0n;
-  for (;;) {
-    const response = await client(Mailbox).purge({ mailbox, deadLettersOnly, untilRevision });
-    if (response.count === 0n) return;
-    untilRevision = response.untilRevision;
-  }
-}
-
-/** Stops after `total` messages, since a consumer may turn them into dead letters again as fast as they come back. */
-async function redriveAll(mailbox: string, total: bigint): Promise<void> {
-  let left = total;
-  while (left > 0n) {
-    const response = await client(Mailbox).redrive({ mailbox });
-    if (response.count === 0n) return;
-    left -= response.count;
-  }
-}
-
-interface DeadLettersProps {
-  mailbox: string;
-  total: bigint;
-  onChange: () => void;
-}
-
-function DeadLetters({ mailbox, total, onChange }: DeadLettersProps): JSX.Element {
-  const idOf = ({ message }: DeadLetter): string => message?.id ?? '';
-  const columns = (onDone: () => void): Column<DeadLetter>[] => [
-    { title: 'Id', cell: (letter) => <code>{idOf(letter)}</code> },
-    { title: 'From', cell: ({ message }) => message?.from },
-    { title: 'Arrived', cell: ({ version }) => version && time(version.updatedAtMs) },
-    { title: 'Deliveries', cell: ({ deliveryCount }) => count(deliveryCount), isNumber: true },
-    { title: 'Reason', cell: ({ reason }) => reason },
-    { title: 'Envelope', cell: ({ envelope }) => envelope && <EnvelopeFacts envelope={envelope} /> },
-    { title: 'Content', cell: (letter) => <BriefContent content={messageItem(letter).content} /> },
-    {
-      title: 'Action',
-      cell: (letter) => (
-        <ChangeButton
-          label="Send back"
-          title={`Send back ${idOf(letter)}?`}
-          send={() => client(Mailbox).redrive({ mailbox, ids: [idOf(letter)] })}
-          onDone={onDone}
-        >
-          <p>It returns to its old position in the queue, as if it had never been delivered.</p>
-        </ChangeButton>
-      ),
-    },
-  ];
-  return (
-    <section class="stack mailbox-table" aria-label="Dead letters of this mailbox">
-      <div class="row apart">
-        <h2>Dead letters</h2>
-        {total > 0n && (
-          <div class="row">
-            <ChangeButton
-              label="Send all back"
-              title={`Send back ${pluralize(total, 'dead letter')}?`}
-              send={() => redriveAll(mailbox, total)}
-              onDone={onChange}
-            >
-              <p>They return to their old positions in the queue, as if they had never been delivered.</p>
-            </ChangeButton>
-            <ChangeButton
-              label="Delete all"
-              title="Delete all dead letters?"
-              isDangerous
-              send={() => purge(mailbox, { deadLettersOnly: true })}
-              onDone={onChange}
-            >
-              <p>The other messages of the mailbox stay. This cannot be undone.</p>
-            </ChangeButton>
-          </div>
-        )}
-      </div>
-      <Paged
-        queryKey={[mailbox, total > 0n]}
-        fetcher={(cursor, call) =>
-          client(Mailbox).listDeadLetters({ mailbox, page: { cursor, limit: PAGE_SIZE } }, call)
-        }
-        reloadOn={total}
-      >
-        {({ deadLetters }, restart) => {
-          if (deadLetters.length === 0) return <Empty>There are no dead letters.</Empty>;
-          const refresh = (): void => {
-            restart();
-            onChange();
-          };
-          return <Table label="Dead letters" columns={columns(refresh)} rows={deadLetters} rowKey={idOf} />;
-        }}
-      </Paged>
     </section>
   );
 }

@@ -11,7 +11,7 @@ import { Mailbox, MailboxStatusSchema, type MailboxStatus } from '../../generate
 import { client } from '../../shell/api';
 import { hrefOf } from '../../shell/route';
 import { ACTIVITY_TITLES, ActivityFailure, activityFiguresOf, useActivity, type Activity } from './Activity';
-import { ageOf } from './Counts';
+import { EVERY_MS, ageOf } from './Counts';
 
 const PAGE_SIZE = 100;
 
@@ -64,7 +64,7 @@ function rowsOf({ mailboxes, after, until }: Page, activity: Activity | undefine
   return [...mailboxes, ...empty].toSorted((one, other) => (one.mailbox < other.mailbox ? -1 : 1));
 }
 
-export function MailboxList({ prefix, reloadOn }: { prefix: string; reloadOn: unknown }): JSX.Element {
+export function MailboxList({ prefix }: { prefix: string }): JSX.Element {
   const activity = useActivity(prefix);
   const activityColumns = ACTIVITY_TITLES.map((title): Column<MailboxStatus> => ({
     title,
@@ -72,7 +72,7 @@ export function MailboxList({ prefix, reloadOn }: { prefix: string; reloadOn: un
     isNumber: true,
   }));
   return (
-    <Paged queryKey={[prefix]} fetcher={(start, call) => fetchPage(prefix, start, call)} reloadOn={reloadOn}>
+    <Paged queryKey={[prefix]} fetcher={(start, call) => fetchPage(prefix, start, call)} everyMs={EVERY_MS}>
       {(page) => {
         const rows = rowsOf(page, activity.value);
         return (

@@ -1,5 +1,5 @@
 // The Mailboxes page: how many messages wait for each receiver. It never receives, which would claim a message.
-// Its URL: `#/mailboxes?prefix=PREFIX`, or `#/mailboxes/NAME`.
+// Its URL: `#/mailboxes?prefix=PREFIX&subject=SUBJECT`, or `#/mailboxes/NAME`.
 
 import './mailboxes.css';
 
@@ -29,32 +29,37 @@ function Overview({ route }: { route: Route }): JSX.Element {
     <>
       <h1>Mailboxes</h1>
       <Loaded read={counted}>
-        {({ totals }) =>
-          totals && (
-            <section class="card" aria-label="All mailboxes">
-              <Figures figures={{ ...figuresOf(totals), ...discardedFiguresOf(totals.discarded) }} />
-              <p class="quiet">
-                In {totals.partial && 'the first '}
-                {pluralize(totals.mailboxes, 'mailbox', 'mailboxes')}.
+        {({ totals }) => (
+          <>
+            {totals && (
+              <section class="card" aria-label="All mailboxes">
+                <Figures figures={{ ...figuresOf(totals), ...discardedFiguresOf(totals.discarded) }} />
+                <p class="quiet">
+                  In {totals.partial && 'the first '}
+                  {pluralize(totals.mailboxes, 'mailbox', 'mailboxes')} that you may read.
+                </p>
+              </section>
+            )}
+            <FilterForm route={route} verb="Show">
+              <label>
+                Name begins with
+                <input name="prefix" />
+              </label>
+              <label>
+                Subject of subscriptions
+                <input name="subject" placeholder="orders.de" />
+              </label>
+            </FilterForm>
+            <MailboxList prefix={prefix} />
+            {prefix && (
+              <p class="mailbox-name">
+                <a href={hrefOf(['mailboxes', prefix])}>Open the mailbox “{prefix}”</a>
               </p>
-            </section>
-          )
-        }
+            )}
+            <Subscriptions prefix={prefix} subject={route.query.get('subject') ?? ''} />
+          </>
+        )}
       </Loaded>
-      <FilterForm route={route} verb="Show">
-        <label>
-          Name begins with
-          <input name="prefix" />
-        </label>
-      </FilterForm>
-      <MailboxList prefix={prefix} reloadOn={counted.value} />
-      {prefix ? (
-        <p class="mailbox-name">
-          <a href={hrefOf(['mailboxes', prefix])}>Open the mailbox “{prefix}”</a>
-        </p>
-      ) : (
-        <Subscriptions reloadOn={counted.value} />
-      )}
     </>
   );
 }

@@ -68,7 +68,7 @@ class Topology(Handle[M]):
         self._note = note
 
     def because(self, reason: str, *, author: str = "") -> Topology[M]:
-        """Returns a handle that records this reason and author in the history of each change."""
+        """Returns a handle that records this reason with each change, and this author after the caller."""
         return Topology(self._link, {"reason": reason, "author": author})
 
     @write_operation

@@ -295,7 +295,7 @@ pub mod contract {
         //! repeated: values that were already written are written again with the same result, or skipped. Files that are written by
         //! hand may omit the header and trailer lines of an export.
         //!
-        //! **What is included**: values, their attributes, as `lease` the id of their lease, and as `ttl_ms` the time that they or
+        //! **What is included**: values, their attributes, their `lease`, and as `ttl_ms` the time that they or
         //! their lease had left. A copy is attached to the same lease if the target has it, the caller may use it, and it is not
         //! full. Otherwise the copy expires after `ttl_ms`. Times, version numbers and older versions are managed by the store,
         //! and start over.

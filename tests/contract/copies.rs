@@ -62,6 +62,11 @@ fn an_imported_value_ends_with_its_lease_or_when_that_would_have_ended() {
         assert_eq!(import(&admin, "late", &file).await.written, 2);
         assert_expires(&admin, "late", "leader").await;
         assert_eq!(admin.kv("late").time_to_live("name").await.unwrap(), None);
+
+        tokio::time::sleep(SECOND).await;
+        admin.leases().grant_only(HOUR, Some(lease)).await.unwrap();
+        import(&admin, "reused", &file).await;
+        assert_expires(&admin, "reused", "leader").await;
         nodes.stop().await;
     });
 }

@@ -32,6 +32,7 @@ pub use self::{
     remote::Remote,
     typed::{Modify, Typed, TypedEntry},
 };
+use crate::Client;
 
 /// A key-value store with namespaces.
 ///
@@ -54,8 +55,8 @@ pub trait Storage: Send + Sync + 'static {
     /// What this backend supports. A call that it does not support fails with an error that says so, and changes nothing.
     fn properties(&self) -> Properties;
 
-    /// This store, with every value that is written attached to a lease; `None` if the backend has no leases.
-    fn with_lease(&self, _lease: u64) -> Option<Box<dyn Storage>> {
+    /// The client of the cluster, if this backend is one. Only a cluster has leases.
+    fn cluster(&self) -> Option<&Client> {
         None
     }
 

@@ -9,13 +9,13 @@ use meshstore_api::{
     with_storage_calls,
 };
 
-use super::{Storage, transport::Transport};
+use super::transport::Transport;
 use crate::{
     Client,
     transport::{endpoints::Preference, rpc::Read},
 };
 
-/// A cluster as a [`Storage`]. The client's settings decide how fresh reads are, how long calls may take, and
+/// A cluster as a [`Storage`](super::Storage). The client's settings decide how fresh reads are, how long calls may take, and
 /// whether retried writes are executed only once.
 #[derive(Clone, Debug)]
 pub struct Remote {
@@ -39,12 +39,8 @@ impl Transport for Remote {
         true
     }
 
-    fn lease(&self) -> Option<u64> {
-        Some(self.client.lease).filter(|lease| *lease > 0)
-    }
-
-    fn attached_to(&self, lease: u64) -> Option<Box<dyn Storage>> {
-        Some(Box::new(Self::new(self.client.with_lease(lease))))
+    fn remote_client(&self) -> Option<&Client> {
+        Some(&self.client)
     }
 
     async fn call<R: StorageRequest>(&self, transaction: Option<&str>, request: R) -> Result<R::Response> {

@@ -17,7 +17,7 @@ use super::{
     PageRequest, Saved, SetResult, SortField, Storage, StorageStatus, TransactionStart, Value, Version, async_trait,
     options::*,
 };
-use crate::pages;
+use crate::{Client, pages};
 
 /// Delivers requests to the handlers of the storage contract. Every transport is a [`Storage`].
 ///
@@ -26,13 +26,8 @@ pub trait Transport: Send + Sync + 'static {
     /// Whether acknowledged writes survive the end of the process.
     fn is_durable(&self) -> bool;
 
-    /// The lease to which written values are attached, if any.
-    fn lease(&self) -> Option<u64> {
-        None
-    }
-
-    /// This transport with another [`lease`](Self::lease); `None` if the store has no leases.
-    fn attached_to(&self, _lease: u64) -> Option<Box<dyn Storage>> {
+    /// The client that makes the calls, if they go to a cluster. Written values are attached to its lease, if it has one.
+    fn remote_client(&self) -> Option<&Client> {
         None
     }
 
@@ -70,8 +65,8 @@ impl<T: Transport> Storage for T {
         }
     }
 
-    fn with_lease(&self, lease: u64) -> Option<Box<dyn Storage>> {
-        self.attached_to(lease)
+    fn cluster(&self) -> Option<&Client> {
+        self.remote_client()
     }
 
     async fn get(&self, key: &str, options: GetOptions) -> Result<Entry> {
@@ -363,7 +358,8 @@ async fn read_history(transport: &impl Transport, key: &str, options: &HistoryOp
 
 /// Converts a write to its protobuf message. A write without a lease of its own gets the transport's lease.
 pub(crate) fn set_value(transport: &impl Transport, set: Set, ttl: Option<Duration>) -> v1::SetValue {
-    v1::SetValue { ttl_ms: ttl_ms(ttl), ..Set { lease: set.lease.or(transport.lease()), ..set }.into() }
+    let clients_lease = transport.remote_client().map(|client| client.lease).filter(|lease| *lease > 0);
+    v1::SetValue { ttl_ms: ttl_ms(ttl), ..Set { lease: set.lease.or(clients_lease), ..set }.into() }
 }
 
 /// A time to live on the wire. It is at least 1 if there is one, because 0 means no expiry.

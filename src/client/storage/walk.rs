@@ -6,6 +6,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use meshstore_api::{Error, Result, limits};
+use serde::Deserialize;
 
 use super::{Entry, Expiring, GetManyOptions, ListOptions, Page, SetEntry, Storage, TimeToLiveOptions};
 
@@ -17,8 +18,16 @@ const FIRST_PART_LEN: usize = 128;
 pub(super) struct ValueCopy {
     /// The time to live of a leased value is the time that its lease had left.
     pub(super) entry: Expiring<SetEntry>,
-    /// The lease to which the original is attached.
-    pub(super) lease: Option<u64>,
+    pub(super) lease: Option<Attachment>,
+}
+
+/// The lease to which the original of a copy is attached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Attachment {
+    pub(super) id: u64,
+    /// When the original was last written, in milliseconds since 1970. A lease that was granted later is another one with the same id.
+    pub(super) at_ms: u64,
 }
 
 /// An iteration over the values of a namespace.
@@ -124,7 +133,8 @@ impl<'a> Walk<'a> {
             // Revision 0 means that the attributes were never set.
             let attributes = metadata.attributes.filter(|_| metadata.attributes_revision > 0);
             let write = SetEntry { metadata: attributes, ..SetEntry::new(key, value) };
-            Ok(ValueCopy { entry: Expiring { write, ttl }, lease: metadata.lease })
+            let lease = metadata.lease.map(|id| Attachment { id, at_ms: metadata.updated_at_ms });
+            Ok(ValueCopy { entry: Expiring { write, ttl }, lease })
         };
         entries.into_iter().map(copy).collect::<Result<_>>().map(Some)
     }

@@ -20,7 +20,7 @@ use super::{
     line::{self, ParsedLine},
 };
 use crate::storage::{
-    CountOptions, Expiring, SetEntry, SetManyOptions, SetResult, Storage,
+    CountOptions, Expiring, Remote, SetEntry, SetManyOptions, SetResult, Storage,
     walk::{ValueCopy, Walk},
 };
 
@@ -221,18 +221,22 @@ impl<'a> Writer<'a> {
         self.bytes = 0;
         let mut lines = HashMap::new();
         let mut unleased = Vec::new();
-        let mut by_lease: BTreeMap<u64, Vec<Expiring<SetEntry>>> = BTreeMap::new();
-        for (number, ValueCopy { entry, lease }) in std::mem::take(&mut self.batch) {
-            lines.insert(entry.write.key.clone(), number);
-            match lease.filter(|_| entry.write.value.len() <= limits::LEASED_VALUE_BYTES) {
-                Some(lease) => by_lease.entry(lease).or_default().push(entry),
-                None => unleased.push(entry),
+        let mut by_lease: BTreeMap<u64, Vec<ValueCopy>> = BTreeMap::new();
+        for (number, copy) in std::mem::take(&mut self.batch) {
+            lines.insert(copy.entry.write.key.clone(), number);
+            match copy.lease.filter(|_| copy.entry.write.value.len() <= limits::LEASED_VALUE_BYTES) {
+                Some(lease) => by_lease.entry(lease.id).or_default().push(copy),
+                None => unleased.push(copy.entry),
             }
         }
-        for (lease, entries) in by_lease {
-            match self.attach(lease, &entries).await.map_err(|error| self.batch_failure(error, &lines))? {
-                Some(results) => self.count(results, &lines)?,
-                None => unleased.extend(entries),
+        for (lease, copies) in by_lease {
+            match self.attach(lease, &copies).await {
+                Ok(Some(results)) => self.count(results, &lines)?,
+                // The lease has ended, belongs to somebody else, or is full.
+                Ok(None) | Err(Error::NotFound { .. } | Error::PermissionDenied(_) | Error::Refused(_)) => {
+                    unleased.extend(copies.into_iter().map(|copy| copy.entry));
+                }
+                Err(error) => return Err(self.batch_failure(error, &lines)),
             }
         }
         if !unleased.is_empty() {
@@ -243,15 +247,15 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Writes values with a lease. `None` if nothing was written, because the target has no such lease, or it belongs to somebody
-    /// else, or it is full.
-    async fn attach(&self, lease: u64, entries: &[Expiring<SetEntry>]) -> Result<Option<Vec<SetResult>>, Error> {
-        let Some(storage) = self.storage.with_lease(lease) else { return Ok(None) };
-        let entries = entries.iter().map(|entry| Expiring::never(entry.write.clone())).collect();
-        match self.set(storage.as_ref(), entries).await {
-            Err(Error::NotFound { .. } | Error::PermissionDenied(_) | Error::Refused(_)) => Ok(None),
-            results => results.map(Some),
+    /// Writes values with their lease. `None` if the target has no leases, or its lease of this id is a later one.
+    async fn attach(&self, id: u64, copies: &[ValueCopy]) -> Result<Option<Vec<SetResult>>, Error> {
+        let Some(client) = self.storage.cluster() else { return Ok(None) };
+        let (lease, _) = client.leases().show(id).await?;
+        if copies.iter().filter_map(|copy| copy.lease).any(|attachment| attachment.at_ms < lease.granted_at_ms) {
+            return Ok(None);
         }
+        let entries = copies.iter().map(|copy| Expiring::never(copy.entry.write.clone())).collect();
+        self.set(&Remote::new(client.with_lease(id)), entries).await.map(Some)
     }
 
     async fn set(&self, storage: &dyn Storage, entries: Vec<Expiring<SetEntry>>) -> Result<Vec<SetResult>, Error> {

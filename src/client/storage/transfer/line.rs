@@ -10,7 +10,10 @@ use meshstore_api::{
 use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 use serde_json::value::RawValue;
 
-use super::super::{Expiring, SetEntry, Value, walk::ValueCopy};
+use super::super::{
+    Expiring, SetEntry, Value,
+    walk::{Attachment, ValueCopy},
+};
 
 /// The version of the format that is written, and the latest that can be read.
 const FORMAT: u32 = 1;
@@ -45,7 +48,7 @@ struct Line<'a> {
     metadata: Option<&'a RawValue>,
     metadata_json: Option<String>,
     ttl_ms: Option<u64>,
-    lease: Option<u64>,
+    lease: Option<Attachment>,
 }
 
 /// Deserializes a member that is present, even if it is `null`.
@@ -84,8 +87,8 @@ pub(super) fn value(copy: &ValueCopy) -> String {
     if let Some(ttl) = ttl {
         line.push_str(&format!(",\"ttl_ms\":{}", ttl.as_millis()));
     }
-    if let Some(lease) = copy.lease {
-        line.push_str(&format!(",\"lease\":{lease}"));
+    if let Some(Attachment { id, at_ms }) = copy.lease {
+        line.push_str(&format!(",\"lease\":{{\"id\":{id},\"at_ms\":{at_ms}}}"));
     }
     line.push('}');
     line
@@ -163,8 +166,8 @@ pub(super) fn parse(line: &str) -> Result<ParsedLine, ParseError> {
     if ttl_ms.is_some_and(|ttl_ms| !(1..=limits::TTL_MAX_MS).contains(&ttl_ms)) {
         return Err(format!("ttl_ms must be from 1 to {}", limits::TTL_MAX_MS).into());
     }
-    if lease.is_some_and(|lease| lease == 0 || ttl_ms.is_none()) {
-        return Err("lease must be the id of a lease, and needs ttl_ms, which applies if that lease has ended".into());
+    if lease.is_some_and(|lease| lease.id == 0 || ttl_ms.is_none()) {
+        return Err("lease needs the id of a lease, and ttl_ms, which applies if that lease has ended".into());
     }
     let write = SetEntry { metadata, ..SetEntry::new(key, value) };
     Ok(ParsedLine::Value(ValueCopy { entry: Expiring { write, ttl: ttl_ms.map(Duration::from_millis) }, lease }))
@@ -246,8 +249,8 @@ mod tests {
             ("{\"key\":\"a\",\"value\":1,\"metadata\":[]}", "JSON object"),
             ("{\"key\":\"a\",\"value\":1,\"metadata\":{},\"metadata_json\":\"{}\"}", "used together"),
             ("{\"meshstore_export\":2,\"namespace\":\"a\",\"revision\":1}", "newer"),
-            ("{\"key\":\"a\",\"value\":1,\"lease\":7}", "needs ttl_ms"),
-            ("{\"key\":\"a\",\"value\":1,\"lease\":0,\"ttl_ms\":5}", "id of a lease"),
+            (r#"{"key":"a","value":1,"lease":{"id":7,"at_ms":1}}"#, "and ttl_ms"),
+            (r#"{"key":"a","value":1,"lease":{"id":0,"at_ms":1},"ttl_ms":5}"#, "id of a lease"),
             (long.as_str(), "at most 1024 bytes"),
         ] {
             match parse(line) {

@@ -14,6 +14,8 @@ use meshstore_api::limits;
 use meshstore_test_support::{nodes::Nodes, simulated};
 use serde_json::json;
 
+use super::lost_responses::send;
+
 const HOUR: Duration = Duration::from_secs(3_600);
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -150,6 +152,32 @@ fn copied_documents_keep_their_owners_and_expire_with_the_originals() {
         assert_eq!(of(&ada, "shop.copy").count(&json!({})).await.unwrap(), 1);
         tokio::time::sleep(SECOND * 20).await;
         assert_eq!(of(&ada, "shop.copy").get("lasting").await.unwrap().owner, "person/ada");
+        nodes.stop().await;
+    });
+}
+
+#[test]
+fn a_document_that_a_migration_rewrites_still_expires() {
+    simulated::run(async {
+        let nodes = Nodes::start(1, "memory").await;
+        let client = nodes.ready().await;
+        let users = client.broker("shop").collection("users");
+        users.declare(Declaration::new()).await.unwrap();
+        users.insert(&json!({ "_id": "ada" })).await.unwrap();
+        let carts = client.broker("shop").collection("carts");
+        carts.declare(Declaration::new().ttl(SECOND * 30)).await.unwrap();
+        carts.insert(&json!({ "user": "ada" })).await.unwrap();
+        carts.declare(Declaration::new().ttl(Duration::ZERO)).await.unwrap();
+
+        let change = |rules| json!([{ "changeField": { "collection": "carts", "field": "user", "rules": rules } }]);
+        let up = change(json!({ "type": "string", "references": "users" }));
+        let migration = json!({ "up": up, "down": change(json!({ "type": "string" })) });
+        let begin = json!({ "service": "shop", "version": 1, "name": "refer", "migration": migration.to_string() });
+        send(&client, "Migrations/BeginMigration", &begin).await.unwrap();
+        client.migrations("shop").wait(1, |_| {}).await.unwrap();
+        assert_eq!(carts.count(&json!({})).await.unwrap(), 1);
+        tokio::time::sleep(SECOND * 40).await;
+        assert_eq!(carts.count(&json!({})).await.unwrap(), 0);
         nodes.stop().await;
     });
 }

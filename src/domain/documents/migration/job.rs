@@ -136,7 +136,12 @@ impl BackfillTarget for MigratingCollection {
         // To callers the document has not changed, so it keeps the time of its last write.
         let updated_at_ms = decoded.updated_at_ms(record);
         let value = collection.encode(&decoded.owner, decoded.text(), updated_at_ms);
-        Ok(Ok(Some(Operation::Put { key: key.clone(), put: Put { entries, references, ..Put::value(value) } })))
+        let put = Put { entries, references, ..Put::value(value) };
+        // A document keeps its expiry after its collection has lost its time to live.
+        Ok(Ok(Some(match record.expires_at_ms {
+            Some(expires_at_ms) => Operation::PutUntil { key: key.clone(), put, expires_at_ms },
+            None => Operation::Put { key: key.clone(), put },
+        })))
     }
 
     fn abort(&self, view: &View, Violation { reason, .. }: Violation) -> Result<(Vec<Compare>, Vec<Operation>)> {

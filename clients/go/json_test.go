@@ -43,6 +43,16 @@ func TestAStructChangesOnlyItsEditedFields(t *testing.T) {
 	Equal(t, string(Must(routes.Get(ctx, "r"))(t).Value), `{"via":"c"}`)
 }
 
+func TestAListElementKeepsItsFieldsOnlyIfItIsRecognised(t *testing.T) {
+	type line struct{ Item, Count int }
+	_, client := single(t)
+	ctx, config := Context(t), client.Config()
+	Must(config.Put(ctx, "c", []byte(`[{"Item":1,"Count":1,"note":"x"}]`)))(t)
+	Fails(t, ErrorOf(config.PutJSON(ctx, "c", []line{{7, 7}})), meshstore.ErrRefused, `"note"`)
+	Must(config.PutJSON(ctx, "c", []line{{7, 7}, {1, 2}}))(t)
+	Equal(t, string(Must(config.Get(ctx, "c"))(t).Value), `[{"Item":7,"Count":7},{"Count":2,"Item":1,"note":"x"}]`)
+}
+
 func TestAMapKeepsLargeIntegers(t *testing.T) {
 	_, client := single(t)
 	ctx, config := Context(t), client.Config()

@@ -128,7 +128,7 @@ func (t Table) withStoredFields(ctx context.Context, key string, kind reflect.Ty
 	if err != nil {
 		return nil, err
 	}
-	return writeBack(kind, stored.Value, encoded), nil
+	return writeBack(kind, stored.Value, encoded)
 }
 
 // Get reads a record. Errors: ErrNotFound.

@@ -5,11 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use meshstore_api::model::stored_json::Json;
+use meshstore_api::{Error, Result, model::stored_json::Json};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, value::RawValue};
 
 type Members<'j> = BTreeMap<String, &'j RawValue>;
+
+/// How many pairs of list elements are compared in search of an edited one that has moved.
+const MAX_COMPARISONS: usize = 10_000;
 
 /// What becomes of a field that is not stored, and that still has the default of its type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,22 +25,30 @@ pub enum Defaults {
 
 /// The text to store when `after`, the JSON of a typed value, replaces `stored`. `round_trip` reads a text as the type and writes
 /// it again; `None` if it does not fit. A stored value that does not fit was not read through the type, and is replaced whole.
+///
+/// Errors: `Refused` if an element of a list has fields that the type lacks, and may have been either edited or replaced.
 pub fn write_back(
     stored: &str,
     after: &str,
     defaults: Defaults,
     round_trip: impl Fn(&str) -> Option<String>,
-) -> String {
-    let Some(before) = round_trip(stored) else { return after.into() };
-    let mut merger = Merger { defaults, extras: BTreeSet::new(), dropped: BTreeSet::new() };
+) -> Result<String> {
+    let Some(before) = round_trip(stored) else { return Ok(after.into()) };
+    let mut merger = Merger::new(defaults);
     let merged = merger.merge(stored, &before, after);
+    if let Some(name) = &merger.orphan {
+        return Err(Error::Refused(format!(
+            "an element of a list has the field {name:?}, which the type lacks, and it is unclear whether the element was edited \
+             or replaced; add the field to the type, or write the value without a type"
+        )));
+    }
     if merged == after {
-        return merged;
+        return Ok(merged);
     }
     let expected = sorted_bytes(round_trip(after).unwrap_or_else(|| after.into()));
     let reads_correctly = |text: &str| round_trip(text).is_some_and(|read| sorted_bytes(read) == expected);
     if reads_correctly(&merged) {
-        return merged;
+        return Ok(merged);
     }
     // Some of the extra members are aliases of the type's fields. They give way to the fields, and all others are kept.
     merger.defaults = Defaults::Write;
@@ -49,7 +60,7 @@ pub fn write_back(
             merger.dropped.insert(name);
         }
     }
-    merger.merge(stored, &before, after)
+    Ok(merger.merge(stored, &before, after))
 }
 
 /// The `round_trip` of [`write_back`] for a Rust type.
@@ -68,11 +79,19 @@ struct Merger {
     defaults: Defaults,
     /// The names of the stored members that the type does not write, as far as they were seen.
     extras: BTreeSet<String>,
+    /// The first extra that is not null.
+    extra_with_value: Option<String>,
     /// The extras that are left out.
     dropped: BTreeSet<String>,
+    /// An extra of a list element that may have been edited, but that no new element resembles.
+    orphan: Option<String>,
 }
 
 impl Merger {
+    fn new(defaults: Defaults) -> Self {
+        Self { defaults, extras: BTreeSet::new(), extra_with_value: None, dropped: BTreeSet::new(), orphan: None }
+    }
+
     /// Applies the differences between `before` and `after` to `stored`.
     fn merge(&mut self, stored: &str, before: &str, after: &str) -> String {
         if stored == before {
@@ -97,6 +116,9 @@ impl Merger {
                 (Some(stored), Some(before), Some(after)) => self.merge(stored, before, after),
                 (Some(stored), None, None) => {
                     self.extras.insert(name.clone());
+                    if stored != "null" {
+                        self.extra_with_value.get_or_insert_with(|| name.clone());
+                    }
                     (!self.dropped.contains(name)).then_some(stored)?.into()
                 }
                 _ if before == after && self.defaults == Defaults::Omit => return None,
@@ -108,42 +130,88 @@ impl Merger {
         Some(format!("{{{}}}", members.join(",")))
     }
 
-    /// Merges JSON arrays. An unchanged element keeps its stored text, even if it has moved. A changed element is merged
-    /// with the old element at the same position, provided that the array has kept its length and the old element has not
-    /// moved elsewhere.
+    /// Merges JSON arrays. Each new element is merged with the old one that it [comes from](origins).
     fn merge_lists(&mut self, stored: &str, before: &str, after: &str) -> Option<String> {
-        let stored: Vec<&RawValue> = serde_json::from_str(stored).ok()?;
-        let before: Vec<&RawValue> = serde_json::from_str(before).ok()?;
-        let after: Vec<&RawValue> = serde_json::from_str(after).ok()?;
+        let stored = elements(stored)?;
+        let before = elements(before)?;
+        let after = elements(after)?;
         if stored.len() != before.len() {
             return None;
         }
-        let is_in_place = |position: usize| {
-            before.len() == after.len()
-                && before.get(position).map(|old| old.get()) == after.get(position).map(|new| new.get())
-        };
-        let mut positions: BTreeMap<&str, VecDeque<usize>> = BTreeMap::new();
-        for (position, element) in before.iter().enumerate().filter(|(position, _)| !is_in_place(*position)) {
-            positions.entry(element.get()).or_default().push_back(position);
+        let (origins, gone) = origins(&before, &after);
+        if origins.contains(&None) {
+            for position in gone {
+                let mut search = Self::new(Defaults::Write);
+                search.merge(stored.get(position)?, before.get(position)?, before.get(position)?);
+                self.orphan = self.orphan.take().or(search.extra_with_value);
+            }
         }
-        let mut origins = Vec::new();
-        for (position, element) in after.iter().enumerate() {
-            origins.push(match is_in_place(position) {
-                true => Some(position),
-                false => positions.get_mut(element.get()).and_then(VecDeque::pop_front),
+        let mut merged = Vec::new();
+        for (element, origin) in after.into_iter().zip(origins) {
+            merged.push(match origin {
+                Some(origin) => self.merge(stored.get(origin)?, before.get(origin)?, element),
+                None => element.into(),
             });
         }
-        let unmatched: BTreeSet<usize> = positions.into_values().flatten().collect();
-        let mut elements = Vec::new();
-        for (position, (element, origin)) in after.iter().zip(origins).enumerate() {
-            let was_edited = before.len() == after.len() && unmatched.contains(&position);
-            elements.push(match origin.or(was_edited.then_some(position)) {
-                Some(origin) => self.merge(stored.get(origin)?.get(), before.get(origin)?.get(), element.get()),
-                None => element.get().into(),
-            });
-        }
-        Some(format!("[{}]", elements.join(",")))
+        Some(format!("[{}]", merged.join(",")))
     }
+}
+
+fn elements(list: &str) -> Option<Vec<&str>> {
+    Some(serde_json::from_str::<Vec<&RawValue>>(list).ok()?.into_iter().map(RawValue::get).collect())
+}
+
+/// The old position of each new element, and the old positions that are left over. An element comes from an equal one, even if it
+/// has moved; or else from one that it resembles, if that is at its position or is the only candidate.
+fn origins(before: &[&str], after: &[&str]) -> (Vec<Option<usize>>, BTreeSet<usize>) {
+    let is_in_place = |position: usize| before.len() == after.len() && before.get(position) == after.get(position);
+    let mut positions: BTreeMap<&str, VecDeque<usize>> = BTreeMap::new();
+    for (position, element) in before.iter().enumerate().filter(|(position, _)| !is_in_place(*position)) {
+        positions.entry(*element).or_default().push_back(position);
+    }
+    let mut origins = Vec::new();
+    for (position, element) in after.iter().enumerate() {
+        origins.push(match is_in_place(position) {
+            true => Some(position),
+            false => positions.get_mut(*element).and_then(VecDeque::pop_front),
+        });
+    }
+    let mut gone: BTreeSet<usize> = positions.into_values().flatten().collect();
+    let new: Vec<usize> = (0..after.len()).filter(|position| origins.get(*position) == Some(&None)).collect();
+    let is_edit = |old: usize, new: usize| {
+        let is_in_place = old == new && before.len() == after.len();
+        before.get(old).zip(after.get(new)).is_some_and(|(old, new)| resembles(old, new, is_in_place))
+    };
+    let may_search = gone.len() * new.len() <= MAX_COMPARISONS;
+    for (position, origin) in origins.iter_mut().enumerate().filter(|(_, origin)| origin.is_none()) {
+        if before.len() == after.len() && gone.contains(&position) && is_edit(position, position) {
+            *origin = Some(position);
+        } else if may_search {
+            let candidates: Vec<usize> = gone.iter().copied().filter(|old| is_edit(*old, position)).collect();
+            if let [old] = candidates.as_slice()
+                && new.iter().filter(|new| is_edit(*old, **new)).count() == 1
+            {
+                *origin = Some(*old);
+            }
+        }
+        if let Some(old) = origin {
+            gone.remove(old);
+        }
+    }
+    (origins, gone)
+}
+
+/// Whether an element looks like an edit of another: an object that differs in one member, or in fewer than half of them. Unless
+/// it is in the other's place, it must have a member in common with it.
+fn resembles(old: &str, new: &str, is_in_place: bool) -> bool {
+    let (Ok(old), Ok(new)) = (serde_json::from_str::<Members<'_>>(old), serde_json::from_str::<Members<'_>>(new))
+    else {
+        return is_in_place;
+    };
+    let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
+    let differs = |name: &String| old.get(name).map(|json| json.get()) != new.get(name).map(|json| json.get());
+    let changed = names.iter().filter(|name| differs(name)).count();
+    changed <= 1 && (is_in_place || changed < names.len()) || 2 * changed < names.len()
 }
 
 fn in_written_order<'m>(members: &'m Members<'_>) -> impl Iterator<Item = &'m String> {
@@ -160,8 +228,7 @@ mod tests {
     use super::*;
 
     fn merge(stored: &str, before: &str, after: &str) -> String {
-        Merger { defaults: Defaults::Omit, extras: BTreeSet::new(), dropped: BTreeSet::new() }
-            .merge(stored, before, after)
+        Merger::new(Defaults::Omit).merge(stored, before, after)
     }
 
     #[derive(Serialize, Deserialize)]
@@ -173,7 +240,7 @@ mod tests {
     }
 
     fn replace(stored: &str, after: &str) -> String {
-        write_back(stored, after, Defaults::Write, round_trip::<Vec<Line>>)
+        write_back(stored, after, Defaults::Write, round_trip::<Vec<Line>>).unwrap()
     }
 
     #[test]
@@ -181,6 +248,19 @@ mod tests {
         let after = r#"[{"count":1,"paid":false}]"#;
         assert_eq!(replace(r#"[{"note":1.10,"count":1}]"#, after), r#"[{"note":1.10,"count":1,"paid":false}]"#);
         assert_eq!(replace(r#"{"of":"another type"}"#, after), after);
+    }
+
+    #[test]
+    fn an_element_keeps_its_fields_only_if_it_is_recognised() {
+        let stored = r#"[{"count":1,"paid":true,"note":"x"}]"#;
+        let with_new = r#"[{"count":7,"paid":false},{"count":2,"paid":true}]"#;
+        assert_eq!(replace(stored, with_new), r#"[{"count":7,"paid":false},{"count":2,"paid":true,"note":"x"}]"#);
+        assert_eq!(replace(stored, "[]"), "[]");
+        for unclear in [r#"[{"count":7,"paid":false}]"#, r#"[{"count":2,"paid":true},{"count":3,"paid":true}]"#] {
+            let result = write_back(stored, unclear, Defaults::Write, round_trip::<Vec<Line>>);
+            assert!(matches!(&result, Err(Error::Refused(reason)) if reason.contains("note")), "{result:?}");
+            assert_eq!(replace(r#"[{"paid":true,"count":1}]"#, unclear), unclear);
+        }
     }
 
     #[test]

@@ -57,6 +57,6 @@ mod native {
                 None
             })
         });
-        raised.into_inner().map_or(Ok(merged), Err)
+        raised.into_inner().map_or_else(|| merged.map_err(super::errors::to_exception), Err)
     }
 }

@@ -102,14 +102,15 @@ impl<T: Serialize + DeserializeOwned> TypedDocuments<T> {
 
     /// Replaces the fields of a document that `T` has. Its other fields stay; [`Documents::replace`] removes them.
     ///
-    /// Errors: as for [`Documents::get`] and [`Documents::replace`]; `Conflict` after 64 conflicts with other writers.
+    /// Errors: as for [`Documents::get`] and [`Documents::replace`]; `Conflict` after 64 conflicts with other writers;
+    /// `Refused` if a list element with fields that `T` lacks has changed beyond recognition.
     pub async fn replace(&self, id: &str, document: &T) -> Result<Written> {
         let after = self.documents.client().serialize_for_write("document", document)?;
         let jitter = Jitter::new(None);
         let replace = async {
             for attempt in 1..=MAX_ATTEMPTS {
                 let found = self.documents.linearizable().get(id).await?;
-                let json = write_back(&found.json, &after, Defaults::Write, round_trip::<T>);
+                let json = write_back(&found.json, &after, Defaults::Write, round_trip::<T>)?;
                 // A write that takes nothing from the stored document need not be guarded.
                 let if_revision = (json != after).then_some(found.revision);
                 match self.documents.replace_json(id, json, if_revision, false).await {
@@ -126,7 +127,8 @@ impl<T: Serialize + DeserializeOwned> TypedDocuments<T> {
     /// meantime, it is read and `change` is called again. What `change` does not touch stays as it is stored, including the
     /// fields that `T` does not have.
     ///
-    /// Errors: as for [`Documents::get`] and [`Documents::replace`]; `Conflict` after 64 conflicts with other writers.
+    /// Errors: as for [`Documents::get`] and [`Documents::replace`]; `Conflict` after 64 conflicts with other writers;
+    /// `Refused` if a list element with fields that `T` lacks has changed beyond recognition.
     pub async fn modify(&self, id: &str, mut change: impl FnMut(&mut T)) -> Result<T> {
         let jitter = Jitter::new(None);
         let modify = async {
@@ -135,7 +137,7 @@ impl<T: Serialize + DeserializeOwned> TypedDocuments<T> {
                 let mut document: T = found.parse()?;
                 change(&mut document);
                 let after = self.documents.client().serialize_for_write("document", &document)?;
-                let json = write_back(&found.json, &after, Defaults::Omit, round_trip::<T>);
+                let json = write_back(&found.json, &after, Defaults::Omit, round_trip::<T>)?;
                 match self.documents.replace_json(id, json, Some(found.revision), false).await {
                     Err(Error::ConditionFailed(_)) => tokio::time::sleep(jitter.backoff(attempt)).await,
                     result => return result.map(|_| document),

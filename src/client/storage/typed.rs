@@ -28,7 +28,8 @@ impl dyn Storage {
 /// The values of a namespace, each of which is the JSON of a `T`. Create it with the method `typed` of an `Arc<dyn
 /// `[`Storage`]`>`.
 ///
-/// A write keeps the fields of the stored value that `T` does not have. [`Storage::set`] removes them.
+/// A write keeps the fields of the stored value that `T` does not have. [`Storage::set`] removes them. It is `Refused`
+/// if a list element with such fields has changed beyond recognition.
 ///
 /// ```
 /// # use std::sync::Arc;
@@ -225,7 +226,7 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
             let before = found.clone().map(|found| self.parse(found)).transpose()?;
             let result = match modify(before.map(|before| before.value))? {
                 Modify::Write(value) => {
-                    let text = Self::merged(found.as_ref(), &self.serialize(key, &value)?, Defaults::Omit);
+                    let text = Self::merged(found.as_ref(), &self.serialize(key, &value)?, Defaults::Omit)?;
                     self.write(key, text, Some(unchanged)).await.map(|_| true)
                 }
                 Modify::Delete if unchanged == Condition::Missing => return Ok(false),
@@ -246,16 +247,21 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
 
     async fn overwrite(&self, key: &str, value: &T, condition: Option<Condition>) -> Result<Saved> {
         let after = self.serialize(key, value)?;
-        let allows_any_version = matches!(condition, None | Some(Condition::Exists));
         let jitter = Jitter::new(None);
         for attempt in 1..=MAX_ATTEMPTS {
             let found = self.find_entry(key).await?;
-            let text = Self::merged(found.as_ref(), &after, Defaults::Write);
-            // What is taken from the stored value must not undo a concurrent change of it.
-            let Some(found) = found.filter(|_| allows_any_version && text != after) else {
-                return self.write(key, text, condition).await;
+            let text = Self::merged(found.as_ref(), &after, Defaults::Write)?;
+            // The read may be stale, so the write is guarded by it. Under lasting contention, a write that takes nothing from the
+            // stored value goes through without that.
+            let needs_guard = text != after || attempt < MAX_ATTEMPTS;
+            let unchanged = match (condition, found) {
+                (None | Some(Condition::Exists), Some(found)) if needs_guard => {
+                    Condition::ModRevision(found.metadata.mod_revision)
+                }
+                (None, None) if needs_guard => Condition::Missing,
+                _ => return self.write(key, text, condition).await,
             };
-            match self.write(key, text, Some(Condition::ModRevision(found.metadata.mod_revision))).await {
+            match self.write(key, text, Some(unchanged)).await {
                 Err(Error::ConditionFailed(_)) => tokio::time::sleep(jitter.backoff(attempt)).await,
                 result => return result,
             }
@@ -263,10 +269,10 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
         Err(Error::Conflict(self.describe(key)))
     }
 
-    fn merged(found: Option<&Entry>, after: &str, defaults: Defaults) -> String {
+    fn merged(found: Option<&Entry>, after: &str, defaults: Defaults) -> Result<String> {
         match found {
             Some(Entry { value: Value::Json(stored), .. }) => write_back(stored, after, defaults, round_trip::<T>),
-            _ => after.into(),
+            _ => Ok(after.into()),
         }
     }
 

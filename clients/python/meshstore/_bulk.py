@@ -11,6 +11,7 @@ from ._arguments import Seconds, as_list
 from ._link import Fields, Link
 from ._requests import Filter, document_json, filter_json, update_fields
 from ._transactions import transact
+from ._typed import Decoder
 from .errors import Error, UnsupportedType, invalid, wrong_type
 
 T = TypeVar("T")
@@ -109,10 +110,10 @@ async def bulk_write(
     if not steps:
         return BulkWriteResult()
     if link.writes is None:
-        outcome = await transact(link, lambda inside: _Execution(inside, target).run(steps), timeout)
+        outcome = await transact(link, lambda inside: _Execution(inside, target, model).run(steps), timeout)
         return outcome.result
     with link.writes.indivisible():
-        return await _Execution(link, target).run(steps)
+        return await _Execution(link, target, model).run(steps)
 
 
 def _steps(model: type | None, requests: list[WriteRequest[Any]]) -> list[_Step]:
@@ -161,8 +162,9 @@ def _naming_requests(index: int, count: int) -> Iterator[None]:
 class _Execution:
     """One pass through the steps, inside a transaction."""
 
-    def __init__(self, link: Link[Any], target: Fields) -> None:
+    def __init__(self, link: Link[Any], target: Fields, model: type | None) -> None:
         self._link = link
+        self._model = model
         self._target = target
         self._result = BulkWriteResult()
 
@@ -181,11 +183,22 @@ class _Execution:
         return [result["id"] for result in (await self._call("Insert", documents_json=documents_json))["results"]]
 
     async def _update(self, index: int, request: Fields) -> None:
+        if "replacement_json" in request:
+            replacement = await self._replacement(request["filter_json"], request["replacement_json"])
+            request = {**request, "replacement_json": replacement}
         response = await self._call("Update", **request)
         self._result.matched_count += response["matched"]
         self._result.modified_count += response["modified"]
         if response["upserted_id"]:
             self._result.upserted_ids[index] = response["upserted_id"]
+
+    async def _replacement(self, filter: str, replacement: str) -> str:
+        response = await self._call("Find", filter_json=filter, limit=1)
+        if not response["documents"]:
+            return replacement
+        decoder: Decoder[Any] = Decoder(self._model)
+        decoder.use_types_of(response)
+        return decoder.write_back(response["documents"][0]["json"], replacement)
 
     async def _call(self, method: str, **request: object) -> Fields:
         return await self._link.call(f"Broker/{method}", {**self._target, **request})

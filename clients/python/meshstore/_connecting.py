@@ -18,6 +18,7 @@ Pem = Union[str, "os.PathLike[str]", bytes]
 
 _SCHEME = "meshstore://"
 _SECRET = re.compile(r"@|mst_[^_]+_|[?&](token|password)", re.IGNORECASE)
+_MAX_FILE_BYTES = 4 << 20
 _SECRET_FILES = ("key", "token_file")
 _VARIABLES = ("ca", "cert", "key", "token", "token_file", "server_id")
 
@@ -156,7 +157,11 @@ def _read(name: str, source: object) -> Source:
         raise wrong_type(name, "a path or bytes", source)
     try:
         path = Path(source).absolute()
-        return Source(path.read_bytes(), str(path) if path.is_file() else None)
+        with path.open("rb") as file:
+            content = file.read(_MAX_FILE_BYTES + 1)
+        if len(content) <= _MAX_FILE_BYTES:
+            return Source(content, str(path) if path.is_file() else None)
+        reason = f"it has more than {_MAX_FILE_BYTES >> 20} MiB, so it is no credential"
     except (OSError, ValueError) as error:
         reason = getattr(error, "strerror", None) or "this is no path"
     # Raise outside the `except` block, so that the original error is not chained. It shows the path, which may be the secret

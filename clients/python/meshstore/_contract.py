@@ -30,6 +30,7 @@ class Contract:
     deprecation: dict[str, Any] | None = field(default=None, init=False)
     created_at: datetime | None = field(default=None, init=False)
     updated_at: datetime | None = field(default=None, init=False)
+    _is_summary: bool = field(default=False, init=False, repr=False, compare=False)
 
     def to_dict(self) -> dict[str, Any]:
         """Returns the contract in the standard's format."""
@@ -52,9 +53,10 @@ def _id_and_name_keys(document: dict[str, Any]) -> tuple[str, str]:
     return ("uuid", "datasetName") if str(document.get("apiVersion")).startswith("v2") else ("id", "name")
 
 
-def stored_contract(item: dict[str, Any]) -> Contract:
-    """Builds a `Contract` from an item in a registry response."""
+def stored_contract(item: dict[str, Any], *, is_summary: bool = False) -> Contract:
+    """Builds a `Contract` from an item in a registry response. A summary has no schemas."""
     contract = Contract.from_dict(item["document"] or {})
+    contract._is_summary = is_summary
     for name in ("id", "name", "version", "status", "owner", "compatibility", "review", "deprecation"):
         setattr(contract, name, item.get(name))
     contract.created_at = datetime_from_ms(item["created_at_ms"])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Generic, Literal, TypeVar
 
@@ -16,13 +17,14 @@ from ._results import Entry, Pages, entry_of
 from ._typed import Decoder
 from ._watch import Watch
 from ._writes import write_operation
-from .errors import Refused, invalid, wrong_type
+from .errors import ConditionFailed, Conflict, Refused, invalid, wrong_type
 
 T = TypeVar("T")
 
 Permission = Literal["read", "write", "admin"]
 
 _INDEX_POLL_S = 0.1
+_REPLACE_ATTEMPTS = 64
 
 
 class Index:
@@ -238,14 +240,26 @@ class Collection(Handle[M], Generic[M, T]):
 
     @write_operation
     async def replace(self, id: Id, document: T, *, upsert: bool = False, if_revision: int | None = None) -> int:
-        """Replaces a whole document, and returns the revision. Raises `NotFound` if there is none, unless `upsert`."""
-        request = {
-            "id": id_text(id),
-            "document_json": document_json(self._model, document),
-            "upsert": upsert,
-            "if_revision": if_revision,
-        }
-        return await self._link.write("Broker/Replace", {**self._target, **request})
+        """Replaces a document, and returns the revision. Raises `NotFound` if there is none, unless `upsert`.
+
+        If the collection has a class, the stored fields that the class lacks stay.
+        """
+        target = {**self._target, "id": id_text(id)}
+        replacement = document_json(self._model, document)
+        read = {**target, "read": {"linearizable": True}}
+        for _ in range(_REPLACE_ATTEMPTS):
+            request = {**target, "document_json": replacement, "upsert": upsert, "if_revision": if_revision}
+            found = await self._link.call_if_found("Broker/GetDocument", read, kind="document")
+            if found is not None:
+                request["document_json"] = self._decoder_of(found).write_back(found["document"]["json"], replacement)
+            if found is None or if_revision is not None or request["document_json"] == replacement:
+                return await self._link.write("Broker/Replace", request)
+            # What is taken from the stored document must not undo a concurrent change of it.
+            with suppress(ConditionFailed):
+                return await self._link.write(
+                    "Broker/Replace", {**request, "if_revision": found["document"]["revision"]}
+                )
+        raise Conflict(f"the document {target['id']} kept changing while it was replaced; try again")
 
     @write_operation
     async def delete(self, filter: Filter, *, if_revision: int | None = None) -> int:
@@ -346,9 +360,12 @@ class Collection(Handle[M], Generic[M, T]):
         return int((await self._call("DeleteDocuments", **request))["deleted"])
 
     def _document_of(self, response: Fields) -> T:
+        return self._decoder_of(response).document(response["document"])
+
+    def _decoder_of(self, response: Fields) -> Decoder[T]:
         decoder = Decoder(self._model)
         decoder.use_types_of(response)
-        return decoder.document(response["document"])
+        return decoder
 
 
 class _DocumentWatch(Watch[M, T]):

@@ -29,6 +29,8 @@ _HYPHEN = r"\u002d"
 _HYPHEN_OF_JAVASCRIPT = r"\u002D"
 _EXPONENT = "E-0"
 _MAX_DIGITS = 1000
+_FLOAT_DIGITS = 17
+_LONG_NUMBER = re.compile(r"[\d.]{19}")
 _PATTERN_OPTIONS = {re.IGNORECASE: "i", re.MULTILINE: "m", re.DOTALL: "s", re.VERBOSE: "x"}
 _STORABLE = (
     "dict, list, tuple, str, int, float, bool, None, datetime, date, Decimal, UUID, Enum, a dataclass or a model"
@@ -204,7 +206,7 @@ _WRITERS: dict[type, Callable[[Any], str]] = {
 
 def loads(text: str, parse_float: Callable[[str], object] | None = None) -> Any:
     """Reads JSON. `parse_float` replaces the choice between float and Decimal."""
-    if _EXPONENT in text:
+    if _EXPONENT in text or _LONG_NUMBER.search(text):
         parse_float = parse_float or number
     if _HYPHEN not in text and _HYPHEN_OF_JAVASCRIPT not in text:
         return json.loads(text, parse_float=parse_float)
@@ -223,8 +225,9 @@ def loads(text: str, parse_float: Callable[[str], object] | None = None) -> Any:
 
 
 def number(text: str) -> float | Decimal:
-    """Reads a number with a fraction or an exponent as the type that was written."""
-    return Decimal(text) if text.endswith(_EXPONENT) else float(text)
+    """Reads a number with a fraction or an exponent as the type that was written. One too long for a float is a Decimal."""
+    is_too_long = len(text) > _FLOAT_DIGITS and len(Decimal(text).as_tuple().digits) > _FLOAT_DIGITS
+    return Decimal(text) if is_too_long or text.endswith(_EXPONENT) else float(text)
 
 
 def _parse_marked(text: str) -> object:

@@ -15,7 +15,7 @@ from ._arguments import as_list, non_negative, text
 from ._contract import Contract, stored_contract
 from ._link import Handle, Link
 from ._modes import M, operation
-from .errors import NotFound, wrong_type
+from .errors import NotFound, invalid, wrong_type
 
 Item = dict[str, Any]
 Items = tuple[list[Item], int]
@@ -144,7 +144,7 @@ class Contracts(Repository[M]):
         """Contracts without their schemas, the most recently changed first."""
         filter = {"status": status, "schema_name": schema_name, "owner": owner, "has_pii": has_pii}
         items, total = await self._list(filter, limit, offset)
-        return [stored_contract(item) for item in items], total
+        return [stored_contract(item, is_summary=True) for item in items], total
 
     @operation
     async def search(self, query: str, limit: int = 50) -> builtins.list[Item]:
@@ -174,6 +174,8 @@ class Contracts(Repository[M]):
 
     async def _push(self, contract: object, options: Item) -> Item:
         if isinstance(contract, Contract):
+            if contract._is_summary:
+                raise invalid("contract", "comes from list(), which leaves out its schemas; get() it, and change that")
             contract = contract.to_dict()
         if not isinstance(contract, (str, Mapping)):
             raise wrong_type("contract", "a Contract, a dict or a str", contract)

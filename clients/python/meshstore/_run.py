@@ -20,7 +20,7 @@ from traceback import format_exception_only
 from typing import TYPE_CHECKING, Any, Callable, Literal, TypedDict, TypeVar, cast
 
 from . import _native
-from ._arguments import Seconds, milliseconds, non_negative, positive_milliseconds, timeout_ms
+from ._arguments import Seconds, data, milliseconds, non_negative, positive_milliseconds, timeout_ms
 from ._link import Fields, Handle, Link
 from ._modes import Asyncio, M, operation
 from ._results import datetime_from_ms
@@ -119,6 +119,8 @@ class Runner(Handle[M]):
 
         If the handler returns, its message is acknowledged. If it raises, the message is retried, and finally becomes a dead
         letter. The handler runs in a thread; with `meshstore.aio` it runs in a task, and is awaited if it is async.
+
+        What it returns for a request that it has not settled is the reply, and must be bytes, a str or None.
 
         Ctrl-C or cancellation stops the run, and is raised once the handlers have ended. Other errors come only at the start,
         or when the lease or the fence of a plain mailbox has ended.
@@ -259,6 +261,8 @@ class _Threads:
                     if inspect.iscoroutine(result):
                         result.close()
                         raise invalid("handler", "has returned a coroutine, so connect with meshstore.aio")
+                    if reply := _reply_of(attempt.delivery, result):
+                        attempt.delivery.reply(reply)
             self._jobs.task_done()
 
 
@@ -287,7 +291,9 @@ class _Tasks:
             attempt.delivery = self._read(job)
             result = self._handler(attempt.delivery)
             if inspect.isawaitable(result):
-                await result
+                result = await result
+            if reply := _reply_of(attempt.delivery, result):
+                await attempt.delivery.reply(reply)
 
 
 class _Attempt:
@@ -317,6 +323,13 @@ def _spawn(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     _running_tasks.add(task)
     task.add_done_callback(_running_tasks.discard)
     return task
+
+
+def _reply_of(delivery: Delivery[Any], result: Any) -> bytes:
+    """The reply that a handler has returned for a request. If it is empty, the runner settles the message as usual."""
+    if result is None or not delivery.is_request or delivery._is_settled:
+        return b""
+    return data("the handler's result", result)
 
 
 def _describe(error: BaseException) -> str:

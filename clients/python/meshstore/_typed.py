@@ -17,11 +17,11 @@ from enum import Enum, EnumMeta
 from typing import Annotated, Any, Callable, Generic, Literal, TypeVar, Union
 from uuid import UUID
 
-from . import _declared, _json, _pydantic
+from . import _declared, _json, _native, _pydantic
 from ._declared import Number, Text, resolve
 from ._link import Fields
 from ._models import shape_of
-from .errors import Misfit
+from .errors import Error, Misfit
 
 T = TypeVar("T")
 
@@ -51,6 +51,17 @@ class Decoder(Generic[T]):
         except _DecodeError as error:
             id = resolve(document.get("_id"))
             raise Misfit(f"the document {id!r} does not fit its class: {error}") from error.__cause__
+
+    def write_back(self, stored: str, replacement: str) -> str:
+        """The text to store. It keeps the fields that the model lacks, and the text of unchanged values."""
+        return _native.write_back(stored, replacement, self._round_trip)
+
+    def _round_trip(self, text: str) -> str | None:
+        try:
+            return _json.dumps("document", self.loads(text))
+        except (Error, ValueError, TypeError):
+            # The last two are how a dataclass rejects its arguments in `__post_init__`.
+            return None
 
 
 class _DecodeError(Exception):
@@ -135,6 +146,8 @@ def _read_scalar(kind: Any, choices: tuple[Any, ...], value: object) -> object:
     if isinstance(value, Number) and (kind is Literal or isinstance(kind, EnumMeta)):
         with suppress(ValueError):
             return _read_scalar(kind, choices, _json.loads(value.text))
+        with suppress(ValueError):
+            return _read_scalar(kind, choices, float(value.text))
     value = resolve(value)
     if type(value) is kind:
         return value

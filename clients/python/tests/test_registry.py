@@ -89,6 +89,9 @@ async def test_the_life_of_a_contract(storage):
     assert isinstance(contracts, registry.ContractRepository)
     users = await contracts.create(contract("users", "email"))
     assert await contracts.get(users.id) == users
+    (summary,), _ = await contracts.list()
+    with pytest.raises(meshstore.InvalidArgument, match="comes from list"):
+        await contracts.update(summary, allow_breaking=True)
     users.document["schema"][0]["properties"].append({"name": "age", "logicalType": "integer"})
     users = await contracts.update(users)
     assert users.version == "1.0.1"

@@ -233,6 +233,38 @@ def test_a_request_returns_the_reply_or_says_why_not(db, name):
     assert db.state.get(name) == b"ping"
 
 
+def test_what_a_handler_returns_is_the_reply(db, name):
+    results = {b"text": "4.20", b"bytes": b"\xff", b"dict": {"price": 4}}
+    caller = db.mailbox(f"caller-{name}")
+    with running(db.mailbox(name).runner(), lambda delivery: results[delivery.content()]):
+        assert caller.request(name, "text", timeout=30).content == b"4.20"
+        assert caller.request(name, "bytes", timeout=30).content == b"\xff"
+        with pytest.raises(meshstore.Refused, match="handler's result"):
+            caller.request(name, "dict", timeout=30)
+
+
+async def test_what_an_async_handler_returns_is_the_reply(adb, name):
+    async def serve(delivery):
+        return (await delivery.content()).upper()
+
+    runner = adb.mailbox(name).runner()
+    run = asyncio.create_task(runner.run(serve))
+    await runner.ready(timeout=30)
+    assert (await adb.mailbox(f"caller-{name}").request(name, "tea", timeout=30)).content == b"TEA"
+    runner.stop()
+    await run
+
+
+def test_a_file_that_an_option_names_by_mistake_is_refused(db, node, name, tmp_path):
+    file = tmp_path / "mesh.yaml"
+    file.write_text("mesh: {name: lab}")
+    with pytest.raises(meshstore.InvalidArgument, match="holds other data"):
+        db.engine(name, "a", cache=file).run(print)
+    assert file.read_text() == "mesh: {name: lab}"
+    with pytest.raises(meshstore.InvalidArgument, match="more than 4 MiB"):
+        meshstore.connect(node.url, ca="/dev/zero")
+
+
 async def test_engines_route_resolve_and_serve(adb, name, line):
     a, b, c = line
     arrived = asyncio.Queue()

@@ -15,7 +15,7 @@ from ._paths import FoundPaths, Metric, checked_metric, path_of
 from ._results import Pages
 from ._watch import Watch
 from ._writes import write_operation
-from .errors import invalid
+from .errors import invalid, wrong_type
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -150,9 +150,16 @@ class Topology(Handle[M]):
     ) -> Fields:
         """Makes a mesh match a `TopologySpec`, and returns `revision` and `edits`.
 
+        Nodes and routes that their lists omit are removed. Without such a list, the existing ones stay.
+
         With `confirm_within` the change is rolled back unless you `confirm` it in time.
         """
-        keep = {"keep_nodes": keep_nodes, "keep_routes": keep_routes}
+        if not isinstance(spec, Mapping):
+            raise wrong_type("spec", "a dict", spec)
+        keep = {
+            "keep_nodes": spec.get("nodes") is None or keep_nodes,
+            "keep_routes": spec.get("routes") is None or keep_routes,
+        }
         confirm_within_ms = positive_milliseconds("confirm_within", confirm_within)
         return await self._change("Apply", spec=spec, dry_run=dry_run, confirm_within_ms=confirm_within_ms, **keep)
 

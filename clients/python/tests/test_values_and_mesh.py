@@ -176,3 +176,11 @@ def test_a_request_that_contains_itself_is_refused(db):
     filter["not"] = filter
     with pytest.raises(meshstore.InvalidArgument, match="nested too deeply"):
         db.call("Storage/Count", {"filter": filter})
+
+
+def test_a_specification_without_a_list_removes_nothing(db, name):
+    mesh = {"mesh_name": name, "allow_join": "CLOSED"}
+    nodes = [{"fields": {"node_name": f"{letter}.{name}", "ip_address": "10.0.0.1"}} for letter in "ab"]
+    db.topology.apply({"mesh": mesh, "nodes": nodes, "routes": [{"source": f"a.{name}", "target": f"b.{name}"}]})
+    assert db.topology.apply({"mesh": mesh, "routes": None})["edits"] == []
+    assert len(db.topology.apply({"mesh": mesh, "routes": []})["edits"]) == 1

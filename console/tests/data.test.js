@@ -353,9 +353,11 @@ test.each([1, 2])('an import stores each row once, although the response to batc
 });
 
 test('totals, units and odd cells wait for a decision, and a later file keeps the stored types', async () => {
-  await fill('shop.parcels', [...Array.from({ length: 30 }, () => ({ kg: 1 })), { zip: '01067' }]);
+  await fill('shop.parcels', [...Array.from({ length: 30 }, () => ({ kg: 1 })), { zip: '01067', day: '2025-12-31' }]);
   await visit('collections/shop.parcels');
   await click('Import');
+  await chooseFile('days.csv', 'day\n31.01.2026\n');
+  await see('is not written like the stored dates', dialog);
   await chooseFile('parcels.csv', 'city,zip,kg\n,,kg\nBerlin,10115,2\nBonn,53111,n/a\nTotal,,2\n');
   await see('looks like a row of totals: set “Lines to skip” to 5', dialog);
   await dialog.getByLabel('Lines to skip').fill('five');

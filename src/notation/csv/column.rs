@@ -309,9 +309,11 @@ impl Column {
         if self.kind != Type::Any {
             return Ok(None);
         }
+        self.refuse_local_date()?;
         let has_only_literals = self.first_text.is_none() && self.literals > 0;
         // Among literals, apostrophes show that an export has mixed types on purpose.
-        if self.stored == Some(StoredType::String) && !(has_only_literals && self.has_marks) {
+        if matches!(self.stored, Some(StoredType::String | StoredType::Date)) && !(has_only_literals && self.has_marks)
+        {
             self.make_text();
             return Ok(self.note_text());
         }
@@ -331,6 +333,20 @@ impl Column {
         }
         let python_literal = self.first_python_literal.as_ref();
         Ok(python_literal.map(|example| self.note_type(example, "is read as a list or dict of Python")))
+    }
+
+    /// Errors: the field holds dates, which filters could not compare with these.
+    fn refuse_local_date(&self) -> Result<(), String> {
+        match (&self.first_text, self.stored) {
+            (Some(Example { line, text }), Some(StoredType::Date)) if dates::looks_local(text) => {
+                let option = self.names.types;
+                let reason = format!(
+                    "is not written like the stored dates: choose date or datetime for the column with {option}"
+                );
+                Err(self.describe(*line, text, &reason))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Errors: a text would change the type of a stored field, or of a column that mostly has literals.
@@ -377,7 +393,8 @@ impl Column {
             _ if !self.has_values => None,
             Type::Any if self.has_marks => Some(StoredType::Mixed),
             Type::Any => self.literal_type,
-            Type::String | Type::Date | Type::Datetime => Some(StoredType::String),
+            Type::String => Some(StoredType::String),
+            Type::Date | Type::Datetime => Some(StoredType::Date),
             Type::Integer | Type::Number => Some(StoredType::Number),
             Type::Boolean => Some(StoredType::Boolean),
             Type::Object => Some(StoredType::Object),
@@ -459,7 +476,7 @@ impl Column {
             _ => self.convert(&cell).map_err(|reason| self.describe(line, &cell, &reason))?,
         };
         match (self.stored, StoredType::of(&json)) {
-            (Some(stored), Some(kind)) if kind != stored => {
+            (Some(stored), Some(kind)) if stored.and(kind) == StoredType::Mixed => {
                 Err(self.describe(line, &cell, &changes_stored_type(stored)))
             }
             _ => Ok(Some(json)),

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::paths::Step;
-use crate::syntax::members;
+use crate::syntax::{members, pattern};
 
 /// The JSON type of the values of a field, null aside.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -16,6 +16,8 @@ use crate::syntax::members;
 #[expect(missing_docs, reason = "they are the types of JSON")]
 pub enum StoredType {
     String,
+    /// Strings that are dates or times of RFC 3339.
+    Date,
     Number,
     Boolean,
     Object,
@@ -28,7 +30,7 @@ pub enum StoredType {
 pub type StoredTypes = BTreeMap<String, StoredType>;
 
 impl StoredType {
-    /// The type of a JSON value; `None` for null.
+    /// The type of a JSON value, with dates as strings; `None` for null.
     pub(super) fn of(json: &str) -> Option<Self> {
         match json.chars().next()? {
             'n' => None,
@@ -42,12 +44,16 @@ impl StoredType {
 
     /// The type of a field that has values of both types.
     pub(super) fn and(self, other: Self) -> Self {
-        if self == other { self } else { Self::Mixed }
+        match (self, other) {
+            _ if self == other => self,
+            (Self::String, Self::Date) | (Self::Date, Self::String) => Self::String,
+            _ => Self::Mixed,
+        }
     }
 
     pub(super) fn plural(self) -> &'static str {
         match self {
-            Self::String => "text",
+            Self::String | Self::Date => "text",
             Self::Number => "numbers",
             Self::Boolean => "booleans",
             Self::Object => "objects",
@@ -86,7 +92,9 @@ impl FieldPath {
     pub fn type_in<'d>(&self, documents: impl Iterator<Item = &'d str>) -> Option<StoredType> {
         let values =
             documents.filter_map(|document| self.steps.iter().try_fold(document, |json, step| part(json, step)));
-        values.filter_map(StoredType::of).reduce(StoredType::and)
+        let is_date = |json: &str| pattern!(r#"^"[0-9]{4}-[0-9]{2}-[0-9]{2}["T]"#).is_match(json);
+        let type_of = |json: &str| if is_date(json) { Some(StoredType::Date) } else { StoredType::of(json) };
+        values.filter_map(type_of).reduce(StoredType::and)
     }
 }
 

@@ -8,6 +8,8 @@ import { members, typeOf, type JsonType } from './json';
 const SAMPLE_DOCUMENTS = 20;
 /** How many fields one filter asks for, well below the limit on its conditions. */
 const FIELDS_PER_FILTER = 100;
+/** A string with a date or a time of RFC 3339. */
+const DATE = /^"\d{4}-\d\d-\d\d["T]/;
 
 export interface FieldPath {
   /** The path as a filter writes it. */
@@ -16,7 +18,7 @@ export interface FieldPath {
   steps: string[];
 }
 
-type StoredType = JsonType | 'mixed';
+type StoredType = JsonType | 'date' | 'mixed';
 
 /** By the names of the fields. */
 export type StoredTypes = Record<string, StoredType>;
@@ -48,6 +50,8 @@ export async function storedTypes(
 function typeIn(documents: Map<string, string>[], { steps: [first = '', ...rest] }: FieldPath): StoredType | undefined {
   const valueIn = (document: Map<string, string>): string =>
     rest.reduce((json, step) => members(json).get(step) ?? 'null', document.get(first) ?? 'null');
-  const [type, other] = new Set(documents.map((document) => typeOf(valueIn(document))).filter((one) => one !== 'null'));
-  return other ? 'mixed' : type;
+  const values = documents.map(valueIn).filter((json) => json !== 'null');
+  const [type, other] = new Set(values.map(typeOf));
+  if (other) return 'mixed';
+  return type && values.every((json) => DATE.test(json)) ? 'date' : type;
 }

@@ -60,3 +60,14 @@ async fn a_suggested_command_has_the_name_as_one_word() {
         eval "$suggested""#;
     assert_eq!(shell(&cluster, home.path(), script).1, "state:it's $(exit); *");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pulled_contract_keeps_its_text() {
+    let cluster = Cluster::start(1, Settings::default()).await;
+    let home = tempfile::tempdir().unwrap();
+    let contract = "{apiVersion: v3.1.0, kind: DataContract, id: c, version: 1.0.0, status: draft, name: 'a\u{202b}b'}";
+    std::fs::write(home.path().join("contract"), contract).unwrap();
+    let script = "m registry push contract >/dev/null; m registry pull c | m registry push - --json";
+    let (code, printed) = shell(&cluster, home.path(), script);
+    assert!(code == 0 && printed.contains(r#""changed":false"#), "{printed}");
+}

@@ -342,6 +342,9 @@ async fn pull(out: &Output, registry: &Registry, id: &str, version: Option<&str>
             registry.contracts().get_version(id, version).await?.ok_or_else(missing)?.document
         }
     };
-    let text = yaml::render(&document)?;
-    out.print(&document, || text.trim_end().to_owned())
+    if out.json {
+        return out.line(&document.to_string());
+    }
+    // The file is pushed again, so its text must not be escaped.
+    out.raw(format!("{}\n", yaml::render(&document)?.trim_end()).as_bytes())
 }

@@ -17,7 +17,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use meshstore_api::model::{Principal, millis, text_file};
+use meshstore_api::model::{Principal, millis, settings_file, text_file};
 use meshstore_platform::{
     Environment,
     config::{self, Cluster},
@@ -415,7 +415,8 @@ fn read(path: &Path) -> Result<Tokens, Failure> {
 
 fn text(path: &Path) -> Result<String, Failure> {
     let read_error = |reason: &dyn Display| Failure::Failed(format!("cannot read {}: {reason}", path.display()));
-    text_file::text(fs::read(path).map_err(|error| read_error(&error))?).map_err(|reason| read_error(&reason))
+    let bytes = fs::File::open(path).and_then(settings_file::read).map_err(|error| read_error(&error))?;
+    text_file::text(bytes).map_err(|reason| read_error(&reason))
 }
 
 fn unwritable(path: &Path, error: &io::Error) -> Failure {

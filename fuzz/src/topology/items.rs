@@ -197,8 +197,12 @@ pub(super) fn assert_entry_round_trips(entry: &HistoryEntry) {
     let told = HistoryEntry::try_from(sent(&v1::HistoryEntry::from(entry.clone()))).expect("an answer is understood");
     let mut expected = entry.clone();
     for edit in &mut expected.change.edits {
+        let changes_join_key = edit.changes_join_key();
         let Edit { before, after } = edit.clone();
         *edit = Edit { before: before.map(outside), after: after.map(outside) };
+        if let Some(Item::Mesh(mesh)) = &mut edit.after {
+            mesh.join_key_hash = changes_join_key.then(String::new);
+        }
     }
     assert_eq!(told, expected);
 }

@@ -18,7 +18,8 @@ pub struct Mesh {
     pub description: String,
     /// Who may join.
     pub join: JoinPolicy,
-    /// The argon2 hash of the join key, if there is one. It is never returned to callers.
+    /// The argon2 hash of the join key, if there is one. It is never returned to callers: they get `None`, or an empty text after
+    /// an edit that [changes the key](Edit::changes_join_key).
     pub join_key_hash: Option<String>,
     /// The status.
     pub status: Status,
@@ -181,6 +182,14 @@ impl Edit {
     /// The item before the change, or after it if it was created.
     pub fn item(&self) -> Option<&Item> {
         self.before.as_ref().or(self.after.as_ref())
+    }
+
+    /// Whether it sets, replaces or removes the join key of an existing mesh.
+    pub fn changes_join_key(&self) -> bool {
+        matches!(
+            (&self.before, &self.after),
+            (Some(Item::Mesh(before)), Some(Item::Mesh(after))) if before.join_key_hash != after.join_key_hash
+        )
     }
 }
 

@@ -52,7 +52,10 @@ fn item_json(item: &Item) -> Value {
 }
 
 pub(super) fn edit_json(edit: &Edit) -> Value {
-    json!({ "before": edit.before.as_ref().map(item_json), "after": edit.after.as_ref().map(item_json) })
+    json!({
+        "before": edit.before.as_ref().map(item_json), "after": edit.after.as_ref().map(item_json),
+        "join_key_changed": edit.changes_join_key(),
+    })
 }
 
 pub(super) fn mesh_row(stored: &Stored<Mesh>) -> Vec<String> {
@@ -229,10 +232,9 @@ fn edit_line(edit: &Edit, names: &Names) -> String {
                 .iter()
                 .filter(|(field, value)| old.get(*field) != Some(value))
                 .map(|(field, value)| format!("{field}: {} -> {value}", old.get(field).unwrap_or(&Value::Null)))
+                .chain(edit.changes_join_key().then(|| "join key".to_owned()))
                 .collect();
-            // The join key's hash is not part of the JSON, so if no field differs, the key has changed.
-            let changed_fields = if different.is_empty() { "join key".into() } else { different.join(", ") };
-            format!("~ {}: {changed_fields}", label(before, names))
+            format!("~ {}: {}", label(before, names), different.join(", "))
         }
         (None, None) => String::new(),
     }

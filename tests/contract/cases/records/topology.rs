@@ -115,7 +115,7 @@ async fn the_join_policy_of_a_mesh_is_enforced(client: &Client) {
     assert!(matches!(&refused, Err(Error::PermissionDenied(reason)) if reason.contains("is closed")), "{refused:?}");
     assert_eq!(topology.nodes(&mesh_id).await.unwrap().len(), 2);
     assert!(history(&topology, 0).await.iter().all(|entry| {
-        let shown = |item: &Option<Item>| matches!(item, Some(Item::Mesh(mesh)) if mesh.join_key_hash.is_some());
+        let shown = |item: &Option<Item>| matches!(item, Some(Item::Mesh(mesh)) if mesh.join_key_hash.as_ref().is_some_and(|hash| !hash.is_empty()));
         !entry.change.edits.iter().any(|edit| shown(&edit.before) || shown(&edit.after))
     }));
 }

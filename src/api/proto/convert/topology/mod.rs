@@ -140,12 +140,9 @@ impl TryFrom<v1::TopologyItem> for Item {
 }
 
 impl From<Edit> for v1::Edit {
-    fn from(Edit { before, after }: Edit) -> Self {
-        let join_key_changed = matches!(
-            (&before, &after),
-            (Some(Item::Mesh(before)), Some(Item::Mesh(after))) if before.join_key_hash != after.join_key_hash
-        );
-        Self { before: before.map(Into::into), after: after.map(Into::into), join_key_changed }
+    fn from(edit: Edit) -> Self {
+        let join_key_changed = edit.changes_join_key();
+        Self { before: edit.before.map(Into::into), after: edit.after.map(Into::into), join_key_changed }
     }
 }
 
@@ -154,7 +151,11 @@ impl TryFrom<v1::Edit> for Edit {
 
     fn try_from(edit: v1::Edit) -> Result<Self> {
         let before = optional::try_convert("before", edit.before)?;
-        let after = optional::try_convert("after", edit.after)?;
+        let mut after: Option<Item> = optional::try_convert("after", edit.after)?;
+        // `Edit` is frozen, so an empty hash carries the fact.
+        if let Some(Item::Mesh(mesh)) = &mut after {
+            mesh.join_key_hash = edit.join_key_changed.then(String::new);
+        }
         Ok(Self { before, after })
     }
 }

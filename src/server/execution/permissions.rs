@@ -310,6 +310,11 @@ impl Permit {
         self.authority.allows(&self.grantee, needed)
     }
 
+    /// All rules of the caller, according to this node's local state.
+    pub(crate) fn rules(&self) -> Result<Vec<Rule>> {
+        Ok(self.authority.rules_of(&self.grantee)?.1.rules.clone())
+    }
+
     /// The roles that the caller gets from its groups.
     pub(crate) fn roles(&self) -> &Roles {
         &self.grantee.roles

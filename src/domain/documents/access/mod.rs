@@ -90,8 +90,8 @@ pub struct Actor {
     roles: Roles,
     /// Whether the cluster's rules allow the call, whoever owns the collection.
     by_rule: bool,
-    /// Whether the rules allow only a part of a list, and so must be evaluated for each collection in it.
-    lists_by_rules: bool,
+    /// The caller's rules, if they allow only a part of a list, and so must be evaluated for each collection in it.
+    listing_rules: Option<Vec<Rule>>,
     stamp: Option<Stamp>,
 }
 
@@ -117,7 +117,7 @@ impl Actor {
             principal: text,
             roles: Roles::new(),
             by_rule: false,
-            lists_by_rules: false,
+            listing_rules: None,
             stamp: None,
         })
     }
@@ -129,7 +129,7 @@ impl Actor {
             principal: service.into(),
             roles: Roles::new(),
             by_rule: true,
-            lists_by_rules: false,
+            listing_rules: None,
             stamp: None,
         }
     }
@@ -142,8 +142,8 @@ impl Actor {
 
     /// Limits a list to the collections that the caller's rules, ownership or grants allow.
     #[must_use]
-    pub fn listing_by_rules(self) -> Self {
-        Self { lists_by_rules: true, ..self }
+    pub fn listing_by_rules(self, rules: Vec<Rule>) -> Self {
+        Self { listing_rules: Some(rules), ..self }
     }
 
     /// Sets the roles that the caller has through its groups.
@@ -321,8 +321,13 @@ pub fn may(view: &View, actor: &Actor, name: &str, required: Permission) -> bool
 
 /// Whether a list that needs this permission shows a collection (by its full name) to the actor.
 pub(super) fn is_listed(view: &View, actor: &Actor, name: &str, required: Permission) -> Result<bool> {
-    if actor.lists_by_rules {
-        return has_permission(view, actor, name, required);
+    if let Some(rules) = &actor.listing_rules {
+        let needed = Rule { permission: required, resource: Resource::one(Surface::Collections, name) };
+        let is_covered = needed.is_covered_by(rules);
+        // Only a service can also own a collection, or have a grant.
+        if is_covered || actor.service().is_none() {
+            return Ok(is_covered);
+        }
     }
     match check(view, actor, name, required) {
         Err(Error::PermissionDenied(_)) => Ok(false),

@@ -60,18 +60,21 @@ impl Call {
         let is_list = matches!(collections, Collections::Listed(_));
         if let Principal::Service(own) = principal {
             let (permit, by_rule) = permit.or_owner(own, Rule { permission, resource }, self.deadline).await?;
-            self.permit = Some(permit);
-            return Ok(match (by_rule, is_list) {
+            let actor = match (by_rule, is_list) {
                 (true, _) => actor.by_rule(),
-                (false, true) => actor.listing_by_rules(),
+                (false, true) => actor.listing_by_rules(permit.rules()?),
                 (false, false) => actor,
-            });
+            };
+            self.permit = Some(permit);
+            return Ok(actor);
         }
         if is_list && service.is_empty() {
             let all = Rule { permission, resource: resource.clone() };
             if !permit.allows(&all) {
-                self.permit = Some(permit.and_any_of(all, self.deadline).await?);
-                return Ok(actor.listing_by_rules());
+                let permit = permit.and_any_of(all, self.deadline).await?;
+                let rules = permit.rules()?;
+                self.permit = Some(permit);
+                return Ok(actor.listing_by_rules(rules));
             }
         }
         let permission = if service.is_empty() { permission } else { Permission::Admin };

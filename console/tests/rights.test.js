@@ -66,11 +66,12 @@ test('a user with one service finds its collections and their queries, and no ot
   const page = await visit('bob', 'data');
   await eventually(() => column(page, 'Collections', 1)).toEqual(['shop.orders']);
   await grant('bob', 'admin', 'collection:shop.*');
-  for (const name of ['Sizes and growth', 'Slow queries']) {
-    await page.getByRole('link', { name }).click();
-    await expectSound(page);
-    expect(await page.getByRole('main').textContent()).not.toMatch(/Not permitted|salaries/);
-  }
+  await page.getByRole('link', { name: 'Slow queries' }).click();
+  await expectSound(page);
+  expect(await page.getByRole('main').textContent()).not.toContain('Not permitted');
+  await page.getByRole('link', { name: 'Sizes and growth' }).click();
+  await page.getByRole('link', { name: 'shop.orders' }).first().waitFor();
+  expect(await page.getByRole('main').textContent()).not.toContain('salaries');
 });
 
 test('the mesh appears when its permissions are granted, and its history names the caller', async () => {

@@ -1,6 +1,6 @@
 //! Runs the cases on a cluster, in memory and on an embedded node, and tests what is special about the last two.
 
-use std::{sync::Arc, time::Duration};
+use std::{fs, os::unix::fs::PermissionsExt, path::Path, sync::Arc, time::Duration};
 
 use meshstore::{
     Cause, Client, Error, Storage,
@@ -17,6 +17,19 @@ use crate::contract::harness::{Case, block_on, with_cluster, with_nodes};
 
 fn json(text: &str) -> Value {
     Value::Json(text.into())
+}
+
+/// Asserts that only the owner can read the files below a directory. sled's settings and page table hold no data.
+pub(super) fn assert_private(directory: &Path) {
+    for entry in fs::read_dir(directory).unwrap().map(Result::unwrap) {
+        let metadata = entry.metadata().unwrap();
+        let name = entry.file_name().into_string().unwrap();
+        if metadata.is_dir() {
+            assert_private(&entry.path());
+        } else if name != "conf" && !name.starts_with("snap.") {
+            assert_eq!(metadata.permissions().mode() & 0o777, 0o600, "{}", entry.path().display());
+        }
+    }
 }
 
 /// Writes the data that [`assert_preserved`] checks.
@@ -138,6 +151,7 @@ async fn an_embedded_node_persists_everything_and_is_exclusive() {
     node.close().await.unwrap();
     is_closed(&node).await;
     node.close().await.unwrap();
+    assert_private(&data);
     let again = Embedded::open(&data).await.unwrap();
     assert_preserved(&again).await;
     again.close().await.unwrap();

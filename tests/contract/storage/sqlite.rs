@@ -15,7 +15,7 @@ use meshstore::{
 
 use super::{
     Through,
-    backends::{assert_preserved, is_closed, write},
+    backends::{assert_preserved, assert_private, is_closed, write},
     indexes::{in_order, numbers, ready, uses_index},
     storage_tests,
 };
@@ -45,6 +45,7 @@ async fn a_file_persists_everything_and_is_opened_exclusively() {
     let path = home.path().join("store.db");
     let storage = Sqlite::open(&path).unwrap();
     write(&storage).await;
+    assert_private(home.path());
     // A store can only be opened once, even by another path to the same file.
     fs::create_dir(home.path().join("d")).unwrap();
     let other = home.path().join("d/../store.db");

@@ -341,7 +341,7 @@ test.each([1, 2])('an import stores each row once, although the response to batc
   if (batch === 1) {
     await confirm('Cancel');
     await click('Import');
-    await see('rows.csv: 0 of 2,500 documents imported so far.', dialog);
+    await see('rows.csv: 0 of 2,500 documents imported, and perhaps 1,000 more.', dialog);
     await expectSound(page, { failedCalls: true });
     await picture(page, 'data-import-stopped');
     await dialog.getByLabel('Skip documents').check();

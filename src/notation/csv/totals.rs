@@ -12,6 +12,8 @@ use crate::syntax::pattern;
 const LISTED_LINES: usize = 50;
 /// So many amounts rarely add up to the next by chance, as 1 and 2 do.
 const CONVINCING_ADDENDS: usize = 3;
+/// A sum of this size is no coincidence, whatever the other columns have.
+const CONVINCING_SUM: f64 = 50.0;
 /// The relative error of a sum of floats.
 const TOLERANCE: f64 = 1e-9;
 
@@ -25,8 +27,8 @@ pub(super) fn refuse<'t, I: Iterator<Item = Record<'t>>>(
     let mut below_first = rows().skip(1).peekable();
     while let Some(row) = below_first.next() {
         let is_total = match below_first.peek() {
-            Some(_) => has_label(&row) && has_only_amounts(&row),
-            None => has_label(&row) || has_only_amounts(&row) && adds_up(&row, &rows),
+            Some(_) => has_label(&row) && has_amounts(&row, 0),
+            None => has_label(&row) || has_amounts(&row, 1) && adds_up(&row, &rows),
         };
         if is_total && totals.len() < LISTED_LINES {
             totals.push(row);
@@ -47,18 +49,18 @@ pub(super) fn refuse<'t, I: Iterator<Item = Record<'t>>>(
 fn has_label(row: &Record) -> bool {
     let label = pattern!(concat!(
         r"(?i)^((grand |sub-?)?totals?|sum|(zwischen|gesamt)?summe|gesamt(ergebnis)?|insgesamt|total général|total general",
-        r"|totale|totaal|suma|summa|razem|celkem|toplam|итого|всего|合计|合計|总计|総計|합계):?$"
+        r"|totale|totaal|suma|summa|razem|celkem|toplam|итого|всего|合计|合計|总计|総計|합계)( [0-9]{4})?:?$"
     ));
     row.filled().next().is_some_and(|first| label.is_match(first))
 }
 
-/// Whether a row has amounts, and at most a label besides them.
-fn has_only_amounts(row: &Record) -> bool {
+/// Whether a row has amounts, and at most `max_texts` other cells after its label.
+fn has_amounts(row: &Record, max_texts: usize) -> bool {
     let is_amount = |cell: &str| numbers::looks_numeric(cell) || numbers::looks_like_amount(cell);
-    row.filled().any(is_amount) && row.filled().skip(1).all(is_amount)
+    row.filled().any(is_amount) && row.filled().skip(1).filter(|cell| !is_amount(cell)).count() <= max_texts
 }
 
-/// Whether each number of the `last` row is the sum of its column.
+/// Whether each number of the `last` row is the sum of its column, or a large one is: others may be averages.
 fn adds_up<'t, I: Iterator<Item = Record<'t>>>(last: &Record, rows: &impl Fn() -> I) -> bool {
     // Data rarely leaves the first column empty.
     let min_addends = if last.cells.first().is_some_and(|first| first.is_empty()) { 2 } else { CONVINCING_ADDENDS };
@@ -75,7 +77,9 @@ fn adds_up<'t, I: Iterator<Item = Record<'t>>>(last: &Record, rows: &impl Fn() -
                 }
             }
         }
-        sums.iter().any(|sum| sum.addends >= min_addends) && sums.iter().all(Sum::is_as_stated)
+        let are_all_sums = sums.iter().all(Sum::is_as_stated);
+        let mut matching = sums.iter().filter(|sum| sum.addends >= min_addends && sum.is_as_stated());
+        matching.any(|sum| are_all_sums || sum.stated.abs() >= CONVINCING_SUM)
     })
 }
 

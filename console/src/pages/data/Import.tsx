@@ -61,7 +61,7 @@ export function Import({ collection, onDone }: ImportProps): JSX.Element {
         <>
           <div class="row apart">
             <p role="status">
-              {insertion.fileName}: {insertion.summary} so far.
+              {insertion.fileName}: {insertion.summary}.
             </p>
             <button type="button" disabled={isSending} onClick={() => forget(insertion)}>
               Give up the rest

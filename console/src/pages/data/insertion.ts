@@ -44,7 +44,9 @@ export class Insertion {
   ) {}
 
   get summary(): string {
-    return `${count(this.done - this.refusals.length)} of ${pluralize(this.documents.length, 'document')} imported`;
+    const perhaps = this.unconfirmed ? `, and perhaps ${count(this.unconfirmed.documents.length)} more` : '';
+    const all = pluralize(this.documents.length, 'document');
+    return `${count(this.done - this.refusals.length)} of ${all} imported${perhaps}`;
   }
 
   get isFinished(): boolean {
@@ -132,11 +134,15 @@ export class Insertion {
 }
 
 function refusesDocuments(error: ConnectError): boolean {
-  return error.code === Code.AlreadyExists || error.code === Code.InvalidArgument;
+  return error.code === Code.AlreadyExists || error.code === Code.InvalidArgument || hasReason(error, 'REFUSED');
 }
 
 function hasExpired(error: ConnectError): boolean {
-  return error.findDetails(ErrorInfoSchema).some(({ reason }) => reason === 'SESSION_EXPIRED');
+  return hasReason(error, 'SESSION_EXPIRED');
+}
+
+function hasReason(error: ConnectError, wanted: string): boolean {
+  return error.findDetails(ErrorInfoSchema).some(({ reason }) => reason === wanted);
 }
 
 function isTooLarge(error: ConnectError): boolean {

@@ -184,9 +184,10 @@ impl BulkInsert {
     }
 }
 
-/// Whether the documents of a batch were refused. Had an earlier attempt been executed, its outcome would have been returned instead.
+/// Whether the documents of a batch were refused, now or in an earlier attempt: a repeated refusal is always `Refused`. Had
+/// an earlier attempt been executed, its outcome would have been returned instead.
 fn refuses_documents(error: &Error) -> bool {
-    matches!(error, Error::AlreadyExists { .. }) || is_too_large(error)
+    matches!(error, Error::AlreadyExists { .. } | Error::Refused(_)) || is_too_large(error)
 }
 
 #[cfg(test)]

@@ -498,6 +498,8 @@ async fn a_review_decides_only_the_version_that_was_read(registry: &Registry) {
     push_with_field(&ada, &id, "2.0.1", "draft", "a").await;
     ada.contracts().act(&id, submit_to_linus()).await.unwrap();
     ada.contracts().act(&id, ContractAction::SetStatus(ContractStatus::Draft)).await.unwrap();
+    let unseen = ContractAction::SetMetadata(json!({"domain": "unseen"}));
+    assert!(matches!(refused(ada.contracts().act(&id, unseen)).await, Error::Refused(_)));
     push_with_field(&ada, &id, "3.0.0", "draft", "b").await;
     let waiting = ada.contracts().act(&id, submit_to_linus()).await.unwrap();
 
@@ -522,6 +524,8 @@ async fn an_approval_request_is_for_one_version(registry: &Registry) {
     let old = ask().await;
     assert_eq!(old.contract_version, "1.0.0");
     acting_as("linus").approvals().approve(&old.id, "").await.unwrap();
+    let unseen = ContractAction::SetMetadata(json!({"domain": "unseen"}));
+    assert!(matches!(refused(registry.contracts().act(&id, unseen)).await, Error::Refused(_)));
     let pushed = push_with_field(registry, &id, "3.0.0", "draft", "b").await;
 
     assert!(matches!(refused(acting_as("grace").approvals().approve(&old.id, "")).await, Error::Refused(_)));

@@ -70,7 +70,10 @@ fn change(work: &mut UnitOfWork<'_>, stamp: &Stamp, contract: &mut Contract, act
         }
         ContractAction::Deprecate { reason, replacement } => deprecate(work, stamp, contract, reason, replacement)?,
         ContractAction::SetCompatibility(compatibility) => contract.compatibility = *compatibility,
-        ContractAction::SetMetadata(members) => set_metadata(contract, members)?,
+        ContractAction::SetMetadata(members) => {
+            review::check_not_in_review(work, contract)?;
+            set_metadata(contract, members)?;
+        }
         ContractAction::Delete => contract::set_status(contract, ContractStatus::Retired),
         ContractAction::RollBack { .. } => {}
     }
@@ -109,12 +112,6 @@ fn deprecate(
 }
 
 fn set_metadata(contract: &mut Contract, members: &Value) -> Result<()> {
-    if contract.status == ContractStatus::PendingReview {
-        return Err(Error::Refused(format!(
-            "the contract {} is being reviewed and cannot be changed until the review ends",
-            contract.id
-        )));
-    }
     let Some(members) = members.as_object() else {
         return Err(Error::invalid("metadata", "", "must be an object"));
     };

@@ -118,6 +118,14 @@ pub(super) fn find_by_name(view: &View, name: &str) -> Result<Option<String>> {
     Ok(found.into_iter().next().map(|document| document.id))
 }
 
+/// Whether an approval request that may be for the current version of a contract is pending.
+pub(super) fn has_pending_request(view: &View, contract: &Contract) -> Result<bool> {
+    let versions = json!({ "$in": [contract.version, null] });
+    let filter = json!({ "contract_id": contract.id, "status": "pending", "contract_version": versions }).to_string();
+    let query = DocumentQuery { filter, include: vec!["id".into()], limit: Some(1), ..DocumentQuery::default() };
+    Ok(!find(view, Repository::Approvals, &query)?.is_empty())
+}
+
 /// Reads an item as JSON. The id of a version is that of its contract, `@`, and the version.
 ///
 /// Errors: `NotFound`; `InvalidArgument`.

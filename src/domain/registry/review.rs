@@ -18,6 +18,7 @@ use super::{
     catalog,
     contract::write,
     odcs::{layout, list, text},
+    read,
     store::UnitOfWork,
     version::version_id,
 };
@@ -54,6 +55,23 @@ pub(super) fn check_not_rejected(stamp: &Stamp, contract: &Contract, status: Con
         ))),
         None => Ok(()),
     }
+}
+
+/// Checks a change that makes no new version. Reviewers name only the version, so they could approve it unseen. Errors: `Refused`.
+pub(super) fn check_not_in_review(work: &UnitOfWork<'_>, contract: &Contract) -> Result<()> {
+    let id = &contract.id;
+    if contract.status == ContractStatus::PendingReview {
+        return Err(Error::Refused(format!(
+            "the contract {id} is being reviewed and cannot be changed until the review ends"
+        )));
+    }
+    let was_submitted = contract.status == ContractStatus::Draft && !contract.first_submitted.is_empty();
+    if was_submitted || read::has_pending_request(work.view(), contract)? {
+        return Err(Error::Refused(format!(
+            "reviewers were asked to approve the contract {id}: push the change as a new version"
+        )));
+    }
+    Ok(())
 }
 
 /// Splits lists of names that are separated by commas. The name of the team may contain a comma, and is not split.
@@ -107,7 +125,8 @@ pub(super) fn submit(stamp: &Stamp, contract: &mut Contract, reviewers: &[String
     }
     contract::set_status(contract, ContractStatus::PendingReview);
     if contract.first_submitted.is_empty() {
-        contract.first_submitted.clone_from(&contract.version);
+        let has_unnamed_review = contract.review.as_ref().is_some_and(|review| review.version.is_empty());
+        contract.first_submitted = if has_unnamed_review { "unknown".into() } else { contract.version.clone() };
     }
     contract.review = Some(Review {
         version: contract.version.clone(),

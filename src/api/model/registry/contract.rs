@@ -26,7 +26,7 @@ pub struct Contract {
     /// The earlier version with which reviewers compare this one: the last that was active, or else the first. It is never one
     /// that was rejected. Empty if there is none.
     pub baseline: String,
-    /// The first version that was submitted for review; empty if none was.
+    /// The first version that was submitted for review; empty if none was, and `unknown` if it was not recorded.
     pub first_submitted: String,
     /// Set if the contract is deprecated.
     pub deprecation: Option<Deprecation>,

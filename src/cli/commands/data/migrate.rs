@@ -266,13 +266,15 @@ fn state_name(migration: &Migration) -> &'static str {
     }
 }
 
-/// The changes that undo a migration.
+/// The changes that undo a migration. Errors: `Unmet` if it is irreversible.
 fn undoing_changes(migration: &Migration) -> Result<Vec<Change>, Failure> {
     let MigrationFile { down, .. } = parsed("migration", &migration.text)?;
     match down {
         Down::Changes(changes) => Ok(changes),
-        // The cluster refuses to undo it.
-        Down::Never(_) => Ok(vec![]),
+        Down::Never(_) => Err(Failure::Unmet(format!(
+            "migration {} is irreversible, so nothing was undone: restore a backup, or write a new migration",
+            migration.version
+        ))),
     }
 }
 

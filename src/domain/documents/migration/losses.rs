@@ -219,9 +219,16 @@ impl Analysis<'_> {
             }
             Change::ChangeField { field, using, .. } => self.change_field(change, field, using.as_ref()),
             Change::Update { filter, update, .. } => match backfilled_field(filter, update) {
-                Some(field) if self.is_dropped_by_rollback(field) => {}
                 Some(field) => {
-                    self.add(format!("filling {name}.{field}"), Impact::NotUndone, Some(self.missing_filter(field)))
+                    let action = format!("filling {name}.{field}");
+                    if filter.get(field).is_some_and(Value::is_null) {
+                        // A plain null also matches a list that contains null.
+                        let lists = self.filter(field, &[json!({ "$eq": null, "$type": "array" })]);
+                        self.add(action.clone(), Impact::DestroysValues, lists);
+                    }
+                    if !self.is_dropped_by_rollback(field) {
+                        self.add(action, Impact::NotUndone, Some(self.missing_filter(field)));
+                    }
                 }
                 None => {
                     // The filter applies to the documents after the earlier changes. If any of those touch this

@@ -64,7 +64,7 @@ export class Collection<T extends object = Record<string, unknown>> {
   }
 
   /**
-   * Creates the collection, or updates the given settings. Returns whether it is new. Waits until new unique indexes are
+   * Creates the collection, or updates the given settings. Returns whether it is new. Waits until the unique indexes are
    * built, and throws `Refused` if existing documents violate one.
    */
   declare(options: Declaration = {}): Promise<boolean> {
@@ -85,7 +85,7 @@ export class Collection<T extends object = Record<string, unknown>> {
           .filter((field) => field.localName in limits)
           .map(({ name }) => name),
       });
-      if (!created && addedIndexes.length > 0) await this.#awaitUniqueIndexes(scope, addedIndexes);
+      if (!created && (schema || indexes)) await this.#awaitUniqueIndexes(scope, addedIndexes);
       return created;
     });
   }
@@ -93,12 +93,15 @@ export class Collection<T extends object = Record<string, unknown>> {
   /** A unique index whose build fails enforces nothing, and the caller would go on relying on it. */
   async #awaitUniqueIndexes(scope: Scope, added: string[]): Promise<void> {
     const request = { ...this.#collection, read: { mode: { case: 'linearizable', value: true } } } as const;
+    let awaited = new Set<string | undefined>(added);
     for (;;) {
       const { name, indexes } = expected((await scope.call(method.showCollection, request)).collection);
-      const unique = indexes.filter(({ index }) => index?.unique && added.includes(index.name));
-      const broken = unique.find(({ failed }) => failed);
+      const unique = indexes.filter(({ index }) => index?.unique);
+      const broken = unique.find(({ index, failed }) => failed && awaited.has(index?.name));
       if (broken) throw refused(`the index ${broken.index?.name} of ${name} could not be built: ${broken.failed}`);
-      if (unique.every(({ ready }) => ready)) return;
+      // Another caller, or an earlier attempt, may have begun a build.
+      awaited = new Set(unique.filter(({ ready, failed }) => !ready && !failed).map(({ index }) => index?.name));
+      if (awaited.size === 0) return;
       await sleep(INDEX_POLL_MS, scope.signals);
     }
   }

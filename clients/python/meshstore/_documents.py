@@ -81,7 +81,7 @@ class Collection(Handle[M], Generic[M, T]):
         """Creates the collection, or updates the given settings, and returns its full name. A limit of 0 means unlimited.
 
         Raises `Refused` if the schema or an index omits a rule that the collection has, such as `unique`, unless `allow_removal`
-        is set. Waits until new unique indexes are built, and raises `Refused` if existing documents violate one.
+        is set. Waits until the unique indexes are built, and raises `Refused` if existing documents violate one.
         """
         ttl_ms = None if ttl is None else milliseconds("ttl", ttl)
         limits = {"ttl_ms": ttl_ms, "max_documents": max_documents, "max_bytes": max_bytes}
@@ -96,7 +96,7 @@ class Collection(Handle[M], Generic[M, T]):
             allow_removal=allow_removal,
             indexes=None if indexes is None else {"indexes": [_index(one) for one in as_list("indexes", indexes)]},
         )
-        if response["added_indexes"] and not response["created"]:
+        if (schema is not None or indexes is not None) and not response["created"]:
             await self._await_unique_indexes(response["added_indexes"])
         return str(response["collection_id"])
 
@@ -332,14 +332,16 @@ class Collection(Handle[M], Generic[M, T]):
 
     async def _await_unique_indexes(self, added: list[str]) -> None:
         """A unique index whose build fails enforces nothing, and the caller would go on relying on it."""
+        awaited = set(added)
         while True:
             collection = (await self._call("ShowCollection", read={"linearizable": True}))["collection"]
-            unique = [one for one in collection["indexes"] if one["index"]["unique"] and one["index"]["name"] in added]
-            for one in unique:
-                if one["failed"]:
-                    name = one["index"]["name"]
+            unique = {one["index"]["name"]: one for one in collection["indexes"] if one["index"]["unique"]}
+            for name, one in unique.items():
+                if one["failed"] and name in awaited:
                     raise Refused(f"the index {name} of {collection['name']} could not be built: {one['failed']}")
-            if all(one["ready"] for one in unique):
+            # Another caller, or an earlier attempt, may have begun a build.
+            awaited = {name for name, one in unique.items() if not one["ready"] and not one["failed"]}
+            if not awaited:
                 return
             await self._mode.sleep(_INDEX_POLL_S)
 

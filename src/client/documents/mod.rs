@@ -21,7 +21,9 @@ use std::{collections::BTreeSet, time::Duration};
 use meshstore_api::{
     Error, Result,
     model::{
-        document::{Collection, Declaration, Document, FindAndUpdate, IndexState, Inserted, Modification, Modified},
+        document::{
+            Collection, Declaration, Document, FindAndUpdate, IndexSpec, IndexState, Inserted, Modification, Modified,
+        },
         schema::Misfit,
     },
     proto::{convert::expected, documents::projection, query::fields, v1},
@@ -89,8 +91,8 @@ impl Documents {
     }
 
     /// Creates the collection, or changes an existing one to match the declaration. What the declaration does not mention stays
-    /// as it is. Returns the full name, `service.collection`. A declaration with a schema or a unique index waits until the indexes
-    /// that it adds are built.
+    /// as it is. Returns the full name, `service.collection`. A declaration with a schema or a unique index waits until the unique
+    /// indexes are built.
     ///
     /// Errors: `InvalidArgument`; `PermissionDenied` if the collection belongs to another service; `Refused` if there are too
     /// many collections, or if a schema or index omits a rule without [`allow_removal`](Declaration::allow_removal);
@@ -100,8 +102,9 @@ impl Documents {
             declaration.schema.is_some() || declaration.indexes.iter().flatten().any(|index| index.unique);
         let declared = self.declare_as(declaration, false).await?;
         // A unique index whose build fails enforces nothing, and the caller would go on relying on it.
-        if may_be_unique && !declared.created && !declared.added_indexes.is_empty() {
-            self.until_built(&declared.added_indexes, |_| {}).await?;
+        // Another caller, or an earlier attempt, may have begun the build.
+        if may_be_unique && !declared.created {
+            self.until_selected_built(|spec| spec.unique, &declared.added_indexes, |_| {}).await?;
         }
         Ok(declared.collection_id)
     }
@@ -133,11 +136,22 @@ impl Documents {
     ///
     /// Errors: `Refused`, with the reason, if the build of an index failed, including those in `added`, which may have failed
     /// before this call; others as for [`show`](Self::show).
-    pub async fn until_built(&self, added: &[String], mut progress: impl FnMut(&Collection)) -> Result<()> {
+    pub async fn until_built(&self, added: &[String], progress: impl FnMut(&Collection)) -> Result<()> {
+        self.until_selected_built(|_| true, added, progress).await
+    }
+
+    /// Like [`until_built`](Self::until_built), but ignores the indexes that are not selected.
+    async fn until_selected_built(
+        &self,
+        is_selected: fn(&IndexSpec) -> bool,
+        added: &[String],
+        mut progress: impl FnMut(&Collection),
+    ) -> Result<()> {
         let linearizable = self.linearizable();
         let mut pending = added.iter().cloned().collect::<BTreeSet<_>>();
         loop {
-            let collection = linearizable.show().await?;
+            let mut collection = linearizable.show().await?;
+            collection.indexes.retain(|index| is_selected(&index.spec));
             let building = collection.indexes.iter().filter(|index| index.state == IndexState::Building);
             let building: Vec<String> = building.map(|index| index.spec.name.clone()).collect();
             for index in collection.indexes.iter().filter(|index| pending.contains(&index.spec.name)) {

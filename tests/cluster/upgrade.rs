@@ -54,7 +54,7 @@ const BYTES: usize = 256;
 async fn a_new_cluster_has_every_feature_from_its_first_revision() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
     let status = settle(&cluster).await.remove(0);
-    assert_eq!((status.feature_level, status.revision), (features::FLOOR, 1));
+    assert_eq!((status.feature_level, status.revision), (features::LEVEL, 1));
 
     // Neither `finish-upgrade` nor another leader has anything to add.
     cluster.client().cluster().finish_upgrade().await.unwrap();
@@ -82,9 +82,9 @@ async fn saved_levels(node: &Node, count: usize) {
 }
 
 /// Changes what a stopped node remembers of all other members.
-fn remember_level(node: &Node, level: u32) {
+fn remember_level(node: &Node, known: u32, level: u32) {
     let saved = fs::read_to_string(node.member_levels()).unwrap();
-    let changed = saved.replace(&format!("={};", features::LEVEL), &format!("={level};"));
+    let changed = saved.replace(&format!("={known};"), &format!("={level};"));
     assert_ne!(changed, saved);
     fs::write(node.member_levels(), changed).unwrap();
 }
@@ -107,11 +107,11 @@ async fn a_level_above_the_floor_needs_the_support_of_every_member() {
     cluster.node(2).kill();
     let error = leader.node.require(NEXT, deadline()).await.unwrap_err();
     assert!(matches!(&error, Error::Unavailable { reason, .. } if reason.contains("node 2 ")), "{error}");
-    assert_eq!(leader.node.status(false).feature_level, Some(features::FLOOR));
+    assert_eq!(leader.node.status(false).feature_level, Some(features::LEVEL));
     leader.stop().await.unwrap();
 
     // If it has reported the level before, it is not waited for. This binary then stops at the record, as any that is too old.
-    remember_level(&cluster.nodes[0], NEXT);
+    remember_level(&cluster.nodes[0], features::LEVEL, NEXT);
     let leader = start_in_process(&cluster).await;
     let error = leader.node.require(NEXT, Instant::now() + Duration::from_secs(5)).await.err();
     let fault = leader.node.faults().first().unwrap_or_else(|| panic!("the level was not recorded: {error:?}"));
@@ -450,6 +450,32 @@ async fn every_kind_of_data_survives_an_upgrade_under_load_a_rollback_and_anothe
     verify_data(&cluster, &ledger, BYTES).await;
 }
 
+/// Reads a value with a binary, and waits until that binary lists the read among the audited calls.
+async fn audited_read(program: &Path, cluster: &Cluster, namespace: &str) {
+    run_program(program, cluster, &format!("kv list -n {namespace}"));
+    let is_listed = async || run_program(program, cluster, "audit list --json").contains(namespace).then_some(());
+    until("the read to be audited", is_listed).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "scripts/upgrade runs it"]
+async fn the_previous_release_sees_the_whole_audit_trail_until_the_upgrade_is_finished() {
+    let (old, new) = (released(), binary());
+    let mut cluster = start_released_cluster().await;
+    audited_read(&old, &cluster, "read-before").await;
+    roll(&mut cluster, &new, async || {}).await;
+    audited_read(&new, &cluster, "read-between").await;
+    roll(&mut cluster, &old, async || {}).await;
+    assert!(run_program(&old, &cluster, "audit list --json").contains("read-between"));
+
+    roll(&mut cluster, &new, async || {}).await;
+    run_program(&new, &cluster, "member finish-upgrade");
+    audited_read(&new, &cluster, "read-after").await;
+    assert_eq!(level(&cluster.client()).await, features::LEVEL);
+    assert!(run_program(&new, &cluster, "audit list --json").contains("read-before"));
+    run_program(&new, &cluster, "audit verify");
+}
+
 /// The way from any release: what the nodes remember of each other's levels is out of date then, and one of them may be late.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "scripts/upgrade runs it"]
@@ -466,7 +492,7 @@ async fn after_a_full_stop_a_majority_serves_whatever_levels_it_remembers() {
     assert_eq!(level(&client).await, LEVEL_WITHOUT_QUEUES);
     cluster.terminate_all().await;
     for node in &mut cluster.nodes {
-        remember_level(node, 21);
+        remember_level(node, features::FLOOR, 21);
         node.binary = binary();
     }
     cluster.node(1).start();
@@ -481,9 +507,10 @@ async fn after_a_full_stop_a_majority_serves_whatever_levels_it_remembers() {
 async fn nodes_of_both_releases_join_each_other() {
     for (founder, newcomer) in [(released(), binary()), (binary(), released())] {
         let mut cluster = Cluster::new(1, Settings::default());
-        cluster.node(1).binary = founder;
+        cluster.node(1).binary = released();
         cluster.start_all().await;
         cluster.client().state().put("key", "first").await.unwrap();
+        restart(cluster.node(1), &founder).await;
         cluster.prepare_node(2).binary = newcomer;
         cluster.start_all().await;
         cluster.voter(2).await;

@@ -44,7 +44,7 @@ const ENTRIES_PER_RECORD: usize = 128;
 /// A part of the trail that is sealed, and deleted, on its own. Its number is its scope in the keyspaces of the trail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Chain {
-    /// The records that changes wrote.
+    /// The records that changes wrote, and the batches from before the feature level of the other chain.
     Changes = 0,
     /// The batches of calls that changed nothing.
     Reads = 1,
@@ -136,11 +136,11 @@ pub fn strip_result(mut outcome: Outcome) -> Outcome {
 ///
 /// `number` must be greater than that of every earlier batch from this node. The transaction stores it as the node's
 /// high-water mark, and does nothing if the mark is already at least `number`.
-pub fn record_batch(node: u64, number: u128, entries: &[Entry]) -> Transaction {
+pub fn record_batch(node: u64, number: u128, chain: Chain, entries: &[Entry]) -> Transaction {
     let key = Chain::Changes.marks().key(&node.to_be_bytes());
     let to = Bytes::copy_from_slice(&number.to_be_bytes());
     let mut operations: Vec<Operation> =
-        entries.chunks(ENTRIES_PER_RECORD).map(|chunk| Chain::Reads.record(chunk.to_vec())).collect();
+        entries.chunks(ENTRIES_PER_RECORD).map(|chunk| chain.record(chunk.to_vec())).collect();
     operations.push(Operation::Put { key: key.clone(), put: Put::value(to.clone()) });
     // A comparison with a missing record is false, so the first batch is written, too.
     let compares = vec![Compare::Value { key, relation: Relation::GreaterOrEqual, to }];

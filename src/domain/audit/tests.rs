@@ -139,7 +139,7 @@ fn trail() -> Store {
     for n in 1..4 {
         store.apply(vec![record(vec![entry(n)])]);
     }
-    store.apply(record_batch(2, 1, &(4..154).map(entry).collect::<Vec<_>>()).otherwise);
+    store.apply(record_batch(2, 1, Chain::Reads, &(4..154).map(entry).collect::<Vec<_>>()).otherwise);
     store.run_sweep(0);
     store.apply(vec![record(vec![entry(200)])]);
     store
@@ -159,7 +159,7 @@ fn stored_records_have_exactly_these_bytes() {
     assert_eq!(prefix.as_bytes().as_ref(), [0x70, 0, 0, 0, 0]);
     assert_eq!(put.value[..9], [0x4D, 0x53, 76, 1, 0, 14, 0, 0, 0]);
     assert_eq!(put.value[13..], [1, 0, 1, b's', 0, 1, b'o', 0, 0, 3, 0, 5, 0, 1]);
-    let transaction = record_batch(2, 7, &[]);
+    let transaction = record_batch(2, 7, Chain::Reads, &[]);
     let Some(Operation::Put { key, put }) = transaction.otherwise.first() else { panic!() };
     assert_eq!(key.as_bytes().as_ref(), [0x72, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2]);
     assert_eq!(put.value.as_ref(), 7u128.to_be_bytes());
@@ -320,7 +320,8 @@ fn old_records_are_deleted_under_continuous_writes() {
 fn one_page_reaches_any_time_from_either_end() {
     let mut store = Store::default();
     for first in (1..120_000).step_by(10_000) {
-        store.apply(record_batch(2, 1, &(first..first + 10_000).map(entry).collect::<Vec<_>>()).otherwise);
+        store
+            .apply(record_batch(2, 1, Chain::Reads, &(first..first + 10_000).map(entry).collect::<Vec<_>>()).otherwise);
         store.run_sweep(0);
     }
     // `late` is only listed forwards: a backward list stops at records older than `since_ms`, and here all have the time 10.

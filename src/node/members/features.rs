@@ -12,8 +12,8 @@
 //! them on, and keep them on disk. If that member comes back with an older binary, it stops at the record of the level,
 //! which precedes every entry that needs it.
 //!
-//! Everything up to the [floor](super::floor) is there from the start. A higher level is raised only when it is first needed, or by
-//! `finish-upgrade`, so that a cluster which uses nothing new can be rolled back.
+//! A new cluster starts at the highest level, and every other at the [floor](super::floor). A higher level is raised only when it is
+//! first needed, or by `finish-upgrade`, so that a cluster which uses nothing new can be rolled back.
 
 use std::{collections::BTreeMap, sync::atomic::Ordering};
 
@@ -101,6 +101,22 @@ impl Node {
         members.iter().all(|(id, member)| *id == self.id() || self.has_reported_level(member, level))
     }
 
+    /// Whether a member has reported a level below this one.
+    pub(super) fn has_member_below(&self, level: u32) -> bool {
+        let levels = self.shared.directory.member_levels();
+        let is_below = |member: &Member| levels.get(member.directory).is_some_and(|known| known < level);
+        self.shared.consensus.members().all.iter().any(|(id, member)| *id != self.id() && is_below(member))
+    }
+
+    /// Whether the cluster has reached a level, according to the locally applied state.
+    pub fn has_level(&self, level: u32) -> Result<bool> {
+        let known_level = &self.shared.membership.level;
+        if known_level.load(Ordering::Relaxed) < level {
+            known_level.fetch_max(self.feature_level()?, Ordering::Relaxed);
+        }
+        Ok(known_level.load(Ordering::Relaxed) >= level)
+    }
+
     /// The level that the cluster has reached, according to the locally applied state.
     pub(crate) fn feature_level(&self) -> Result<u32> {
         level_of(&self.view(None, None)?)
@@ -116,14 +132,8 @@ impl Node {
     ///
     /// Errors: `Refused` with the members that do not support it; `Unavailable` while a member's level is unknown.
     pub async fn require(&self, level: u32, deadline: Instant) -> Result<()> {
-        let known_level = &self.shared.membership.level;
-        if known_level.load(Ordering::Relaxed) >= level {
-            return Ok(());
-        }
         self.reach_floor(deadline).await?;
-        let reached = self.feature_level()?;
-        known_level.fetch_max(reached, Ordering::Relaxed);
-        if reached >= level {
+        if self.has_level(level)? {
             return Ok(());
         }
         self.check_leads()?;

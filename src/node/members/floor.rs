@@ -3,6 +3,9 @@
 //! A new cluster has reached no level, and an upgraded or restored one may be at any. So a leader writes the records of the floor
 //! before it proposes anything else, serves a linearizable read, or runs a job. Layers then write whatever the floor allows, without
 //! asking. The members are not asked either: a peer below the floor is refused.
+//!
+//! A cluster without any data has nothing to roll back to, so it gets the highest level along with the floor, unless it was formed
+//! with a node of the previous release.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -72,18 +75,21 @@ impl Node {
         }
         if missing.is_empty() {
             self.shared.membership.has_floor.store(true, Ordering::Release);
+        } else if view.revision() == 0 && !self.has_member_below(features::LEVEL) {
+            missing.push(features::key(features::LEVEL));
         }
         Ok(missing)
     }
 
     /// Writes the records in one transaction, even if the disks are short of space: the deletions that free some wait for it.
     async fn write_floor_records(&self, keys: Vec<Key>, deadline: Instant) -> Result<()> {
+        let level = keys.last().and_then(features::level_at);
         let compares = keys.iter().map(|key| Compare::Exists { key: key.clone(), exists: false }).collect();
         let guards = self.shared.with_security_guard(Guards { compares, ..Guards::default() });
         let action = Action::Transact(floor_transaction(keys));
         let proposal = Proposal { principal: NODE_PRINCIPAL.into(), call: None, guards, action };
         match self.shared.proposer()?.propose(&proposal, None, None, None, deadline).await?.outcome {
-            Outcome::Applied { .. } => tracing::info!(level = features::FLOOR, "raised the feature level"),
+            Outcome::Applied { .. } => tracing::info!(level, "raised the feature level"),
             Outcome::Raced => {}
             other => return Err(Error::Unexpected(format!("the feature level was not raised: {other:?}"))),
         }

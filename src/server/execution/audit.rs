@@ -29,10 +29,11 @@ use meshstore_api::{
     model::{
         ReadMode,
         audit::{Entry, Outcome, Reads, Rules},
+        features,
     },
     redact,
 };
-use meshstore_domain::audit;
+use meshstore_domain::audit::{self, Chain};
 use meshstore_node::Node;
 use tokio::{
     sync::{Notify, watch},
@@ -372,7 +373,8 @@ impl Trail {
                     audit::erase::redact_late(&view, batch)?;
                 }
                 let number = u128::from(epoch) << 64 | u128::from(number);
-                node.propose_at_leader(audit::record_batch(node.id(), number, batch), deadline).await
+                let chain = if node.has_level(features::CHAIN_OF_READS)? { Chain::Reads } else { Chain::Changes };
+                node.propose_at_leader(audit::record_batch(node.id(), number, chain, batch), deadline).await
             };
             match attempt.await {
                 Ok(()) => break,
@@ -398,7 +400,7 @@ impl Trail {
         let revision = async || Ok::<_, Error>(node.read(ReadMode::Linearizable, None, deadline).await?.0.revision());
         // A batch from before the restart may still be in flight, numbered with the same revision that is read now.
         // Proposing an empty batch raises the revision, whichever of the two is applied first.
-        let empty = audit::record_batch(node.id(), u128::from(revision().await?) << 64, &[]);
+        let empty = audit::record_batch(node.id(), u128::from(revision().await?) << 64, Chain::Changes, &[]);
         node.propose_at_leader(empty, deadline).await?;
         revision().await
     }

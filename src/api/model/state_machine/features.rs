@@ -2,7 +2,8 @@
 //! all members support its level; see `node::members::features`.
 //!
 //! Everything up to [`FLOOR`] needs no gate. Data that the previous release cannot read gets the next level, and a call of
-//! `Node::require` before it is written. A release keeps only the gates of the levels that its predecessor lacks.
+//! `Node::require` or `Node::has_level` before it is written. A release keeps only the gates of the levels that its
+//! predecessor lacks.
 
 use bytes::Bytes;
 
@@ -22,8 +23,10 @@ pub const HISTORY: u32 = 19;
 pub const FLOOR: u32 = 26;
 /// The first release that supports [`FLOOR`].
 const FLOOR_RELEASE: &str = "0.1.6";
+/// Audited reads have a chain of their own, which the previous release would neither list, expire nor erase.
+pub const CHAIN_OF_READS: u32 = 27;
 /// The highest level that this binary supports.
-pub const LEVEL: u32 = FLOOR;
+pub const LEVEL: u32 = CHAIN_OF_READS;
 
 /// The key of the record for a level.
 pub fn key(level: u32) -> Key {

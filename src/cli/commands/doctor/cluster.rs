@@ -211,10 +211,13 @@ fn versions(statuses: &[&Status]) -> Finding {
     if let Some(differences) = differences(statuses.iter().map(|status| (status.node_id, program(status)))) {
         return Finding::ok("versions", differences).warning("upgrade the older nodes, one after the other");
     }
-    Finding::ok(
-        "versions",
-        statuses.first().map(|status| program(status)).unwrap_or_default() + " on all nodes that respond",
-    )
+    let everywhere = statuses.first().map(|status| program(status)).unwrap_or_default() + " on all nodes that respond";
+    let active = statuses.iter().map(|status| status.feature_level).filter(|level| *level > 0).max();
+    match active.filter(|active| statuses.iter().any(|status| *active < status.known_feature_level)) {
+        Some(active) => Finding::ok("versions", format!("{everywhere}, but the cluster is at level {active}"))
+            .warning("once you no longer want to roll back, run: meshstore member finish-upgrade"),
+        None => Finding::ok("versions", everywhere),
+    }
 }
 
 fn settings(nodes: &[NodeReport]) -> Vec<Finding> {

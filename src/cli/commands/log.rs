@@ -190,14 +190,14 @@ async fn list_raft(session: &Session, first: Option<u64>, last: u64, paging: Pag
         true => log.appended().with_read(ReadMode::AtLeast(0)).list_all(0..).await?,
         false => Vec::new(),
     };
-    let mut json = json!({
+    let json = json!({
         "node_id": part.node_id, "first_index": part.first_index, "committed_index": part.committed_index,
         "items": part.entries.iter().map(raft_json).collect::<Vec<_>>(),
+        "appended": appended.iter().map(entry_json).collect::<Vec<_>>(),
     });
     if appended.is_empty() {
         return session.out.print(&json, || raft_list_text(&part));
     }
-    json["appended"] = appended.iter().map(entry_json).collect();
     session.out.print(&json, || {
         let appended = table(&ENTRY_COLUMNS, appended.iter().map(entry_row));
         format!("{}\n\nthe application's entries, by revision (--appended):\n{appended}", raft_list_text(&part))

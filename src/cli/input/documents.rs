@@ -28,9 +28,12 @@ pub(crate) struct DocumentInput<'a> {
     pub(crate) is_table: bool,
 }
 
+/// The JSON values of an input in any encoding.
+type JsonValues = Values<BufReader<Utf8<Box<dyn Read>>>>;
+
 /// A stream of documents.
 pub(crate) enum Source {
-    Json(Box<Values<BufReader<Utf8<Box<dyn Read>>>>>),
+    Json(Box<JsonValues>),
     Table(csv::Reader),
 }
 

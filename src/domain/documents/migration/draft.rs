@@ -56,7 +56,7 @@ pub(super) struct Draft {
     settings: Option<CollectionSettings>,
     pub(super) schema: Option<CollectionSchema>,
     /// The schema of the existing collection.
-    before: Option<CollectionSchema>,
+    pub(super) before: Option<CollectionSchema>,
     /// The indexes, without those that the schema requires.
     pub(super) indexes: Vec<IndexSpec>,
     pub(super) steps: Vec<Step>,

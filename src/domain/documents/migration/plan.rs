@@ -9,7 +9,10 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 
-use super::draft::{Context, Draft, index_spec};
+use super::{
+    draft::{Context, Draft, index_spec},
+    object_filters,
+};
 use crate::documents::{
     access::Actor,
     collection::{Collection, Renames},
@@ -45,6 +48,7 @@ impl Plan {
             })?;
             plan.planned.push(planned);
         }
+        plan.drafts.iter().try_for_each(|draft| object_filters::check_kept(draft, &plan.context.digits))?;
         Ok(plan)
     }
 

@@ -451,3 +451,36 @@ fn an_update_compares_datetimes_as_instants() {
     let query = DocumentQuery { filter: json!({ "old": true }).to_string(), ..DocumentQuery::default() };
     assert_eq!(store.pages(&query).0, ["a"]);
 }
+
+#[test]
+fn one_update_for_each_field_sorts_a_list_by_several_fields() {
+    let mut store = Store::new(&[]);
+    let score = |score: u32, at: u32| json!({ "score": score, "at": at });
+    store.insert("d", &json!({ "top": [score(1, 1), score(9, 4), score(5, 2), score(9, 3)] }));
+    let push = |options: &str| {
+        format!("{{update: {{collection: things, update: {{$push: {{top: {{$each: [], {options}}}}}}}}}}}")
+    };
+    let file = |up: &[String]| format!("{{up: [{}], down: []}}", up.join(", "));
+    let refused = store.apply_migration(1, &file(&[push("$sort: {score: -1, at: 1}, $slice: 2")])).unwrap_err();
+    assert!(refused.to_string().contains("one update for each field"), "{refused}");
+    store.apply_migration(1, &file(&[push("$sort: {at: 1}"), push("$sort: {score: -1}, $slice: 2")])).unwrap();
+    assert_eq!(store.all()[0].1["top"], json!([score(9, 3), score(9, 4)]));
+}
+
+#[test]
+fn a_migration_never_reorders_the_object_in_a_declared_check() {
+    let migrate = |seller: &str| {
+        let mut store = Store::default();
+        let schema = format!(r#"{{"checks":[{{"name":"ada","filter":{{"seller":{seller}}}}}]}}"#);
+        let declaration = Declaration { schema: Some(schema), ..Declaration::default() };
+        let (write, _) =
+            collection::declare_collection(&store.0.view(9), &shop(), COLLECTION, &declaration, false).unwrap();
+        store.0.put(write.unwrap());
+        let result = store.apply_migration(1, "{up: [{addField: {collection: things, field: note}}], down: []}");
+        store.try_insert(&format!(r#"{{"seller":{seller}}}"#)).unwrap();
+        result
+    };
+    migrate(r#"{"city":"Ulm","name":"Ada"}"#).unwrap();
+    let refused = migrate(r#"{"name":"Ada","city":"Ulm"}"#).unwrap_err().to_string();
+    assert!(refused.contains("compares whole objects"), "{refused}");
+}

@@ -124,7 +124,7 @@ test(
     expect(await stored('members')).toContain('ida@');
     await data('migrate', '--confirm');
     await expect(stored('teams')).rejects.toThrow('not found');
-    await cluster.command('data', 'rollback', '--to', '0', '--service', 'club');
+    await cluster.command('data', 'rollback', '--to', '0', '--confirm', '--service', 'club');
   },
 );
 

@@ -1,36 +1,71 @@
-//! Counts the data that a migration would lose, before anything is changed, and refuses to destroy it without `--confirm`.
+//! Finds the data and the rules that a migration would lose, before anything is changed, and refuses that without `--confirm`.
 
-use meshstore_api::Error;
+use meshstore_api::{
+    Error,
+    model::{document::Collection, migration::Change},
+};
 use meshstore_client::Broker;
-use meshstore_domain::documents::migration::losses::Risk;
+use meshstore_domain::documents::migration::losses::{Forecast, Risk};
 use serde_json::{Value, json};
 
 use crate::{failure::Failure, session::Session};
 
-/// A risk that matches at least one document, or whose documents could not be counted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    DestroysData,
+    RemovesRules,
+    /// Nothing is destroyed, but a rollback does not restore the documents exactly.
+    NotUndone,
+}
+
+/// A removal of rules, or a risk that matches at least one document, or whose documents could not be counted.
 pub(super) struct Loss {
     /// What causes it, such as "undoing migration 2".
     title: String,
-    risk: Risk,
-    /// The number of documents, or why they could not be counted.
-    count: Result<u64, Error>,
+    kind: Kind,
+    message: String,
+    /// The number of documents, if they were counted.
+    count: Option<u64>,
 }
 
 impl Loss {
-    fn message(&self) -> String {
-        match &self.count {
-            Ok(count) => self.risk.describe(Some(*count)),
-            Err(error) => format!("{} ({error})", self.risk.describe(None)),
-        }
+    /// A removal of rules, as [`removed_rules`] describes it.
+    pub(super) fn of_rules(title: &str, message: String) -> Self {
+        Self { title: title.into(), kind: Kind::RemovesRules, message, count: None }
+    }
+
+    fn of_risk(title: &str, risk: &Risk, count: Result<u64, Error>) -> Self {
+        let message = match &count {
+            Ok(count) => risk.describe(Some(*count)),
+            Err(error) => format!("{} ({error})", risk.describe(None)),
+        };
+        let kind = if risk.destroys() { Kind::DestroysData } else { Kind::NotUndone };
+        Self { title: title.into(), kind, message, count: count.ok() }
+    }
+
+    fn destroys(&self) -> bool {
+        self.kind != Kind::NotUndone
     }
 
     fn line(&self) -> String {
-        format!("{}: {}", self.title, self.message())
+        format!("{}: {}", self.title, self.message)
     }
 
     pub(super) fn json(&self) -> Value {
-        json!({ "message": self.message(), "count": self.count.as_ref().ok(), "destroys": self.risk.destroys() })
+        json!({ "message": self.message, "count": self.count, "destroys": self.destroys() })
     }
+}
+
+/// Describes the rules that the next changes of a forecast remove. `existing` has the collections of their service.
+pub(super) fn removed_rules(
+    forecast: &Forecast,
+    changes: &[Change],
+    existing: &[Collection],
+) -> Result<Vec<String>, Error> {
+    forecast.removed_rules(changes, |name: &str| {
+        let is_named = |collection: &&Collection| collection.name.rsplit('.').next() == name.rsplit('.').next();
+        Ok(existing.iter().find(is_named).map(|collection| collection.schema.clone()).unwrap_or_default())
+    })
 }
 
 /// Counts the documents at risk.
@@ -39,7 +74,7 @@ pub(super) async fn count(broker: &Broker, title: &str, risks: Vec<Risk>) -> Vec
     for risk in risks {
         match broker.collection(risk.collection.as_str()).count(&risk.filter).await {
             Ok(0) | Err(Error::NotFound { .. }) => {}
-            count => losses.push(Loss { title: title.into(), risk, count }),
+            count => losses.push(Loss::of_risk(title, &risk, count)),
         }
     }
     losses
@@ -52,11 +87,15 @@ pub(super) fn warn(session: &Session, losses: &[Loss]) {
     }
 }
 
-/// Errors: `Unmet` with a list of the losses that destroy data, if there are any.
+/// Errors: `Unmet` with a list of the losses that destroy data or remove rules, if there are any.
 pub(super) fn check_none_destroys(losses: &[Loss]) -> Result<(), Failure> {
-    let lines: Vec<String> = losses.iter().filter(|loss| loss.risk.destroys()).map(Loss::line).collect();
-    if lines.is_empty() {
-        return Ok(());
-    }
-    Err(Failure::Unmet(format!("{}\nto destroy this data, add --confirm", lines.join("\n"))))
+    let has = |kind: Kind| losses.iter().any(|loss| loss.kind == kind);
+    let purpose = match (has(Kind::DestroysData), has(Kind::RemovesRules)) {
+        (false, false) => return Ok(()),
+        (true, false) => "destroy this data",
+        (false, true) => "remove these rules",
+        (true, true) => "destroy this data and remove these rules",
+    };
+    let lines: Vec<String> = losses.iter().filter(|loss| loss.destroys()).map(Loss::line).collect();
+    Err(Failure::Unmet(format!("{}\nto {purpose}, add --confirm", lines.join("\n"))))
 }

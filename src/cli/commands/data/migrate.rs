@@ -28,21 +28,26 @@ pub(super) struct Mode {
     /// Show what would be done, but change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Go ahead even if documents or values are destroyed
+    /// Go ahead even if documents or values are destroyed, or rules of a schema are removed
     #[arg(long)]
     confirm: bool,
 }
 
 /// The changes of one migration or rollback, as far as they matter for a forecast of its losses.
 struct Step<'s> {
+    service: &'s str,
     title: String,
     changes: &'s [Change],
     down: Option<&'s Down>,
 }
 
 impl Step<'_> {
-    async fn losses(&self, broker: &Broker, forecast: &mut Forecast) -> Vec<Loss> {
-        losses::count(broker, &self.title, forecast.risks(self.changes, self.down)).await
+    async fn losses(&self, broker: &Broker, forecast: &mut Forecast) -> Result<Vec<Loss>, Failure> {
+        let existing = broker.all_collections(self.service).await?;
+        let removals = losses::removed_rules(forecast, self.changes, &existing)?;
+        let mut all = losses::count(broker, &self.title, forecast.risks(self.changes, self.down)).await;
+        all.extend(removals.into_iter().map(|message| Loss::of_rules(&self.title, message)));
+        Ok(all)
     }
 }
 
@@ -59,13 +64,13 @@ impl Mode {
         let mut forecast = Forecast::default();
         let mut all = Vec::new();
         for step in steps {
-            all.extend(step.losses(broker, &mut forecast).await);
+            all.extend(step.losses(broker, &mut forecast).await?);
         }
         losses::check_none_destroys(&all)
     }
 
     /// Reports the losses of the next step. They are counted anew, since documents are written while earlier steps run.
-    /// `forecast` has the earlier steps of a dry run. Errors: `Unmet` if data would be destroyed without `--confirm`.
+    /// `forecast` has the earlier steps of a dry run. Errors: `Unmet` if data or rules would be lost without `--confirm`.
     async fn check_next(
         self,
         session: &Session,
@@ -76,7 +81,7 @@ impl Mode {
         if !self.dry_run {
             *forecast = Forecast::default();
         }
-        let losses = step.losses(broker, forecast).await;
+        let losses = step.losses(broker, forecast).await?;
         if self.refuses_losses() {
             losses::check_none_destroys(&losses)?;
         }
@@ -178,6 +183,7 @@ pub(super) async fn up(
     let steps: Vec<Step<'_>> = pending
         .iter()
         .map(|file| Step {
+            service,
             title: format!("migration {}", file.version),
             changes: &file.migration.up,
             down: Some(&file.migration.down),
@@ -232,6 +238,7 @@ pub(super) async fn down(session: &Session, service: &str, to: Option<u64>, mode
         .iter()
         .zip(&undoing)
         .map(|(migration, changes)| Step {
+            service,
             title: format!("undoing migration {}", migration.version),
             changes,
             down: None,

@@ -9,7 +9,7 @@ mod cache;
 mod declare;
 pub mod growth;
 pub(super) mod migrating;
-mod omissions;
+pub(super) mod omissions;
 mod rename;
 mod stored;
 mod swap;

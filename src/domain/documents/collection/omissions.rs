@@ -55,6 +55,11 @@ pub(super) fn rules(before: &Collection, after: &Collection) -> Result<Vec<Strin
     // Written through its type, so that only the members that have an effect remain.
     let old = json!(digits.read::<CollectionSchema>("schema", old.text())?);
     let new: Value = digits.read("schema", after.schema().map_or("{}", Schema::text))?;
+    between(&old, &new, &digits)
+}
+
+/// The rules in the schema `old` that the schema `new` does not mention. `digits` has the numbers of both.
+pub(in crate::documents) fn between(old: &Value, new: &Value, digits: &Digits) -> Result<Vec<String>> {
     let mut omitted = Vec::new();
     for name in ["closed", "primaryKey", "ownerField"] {
         if old.get(name).is_some() && new.get(name).is_none() {
@@ -68,12 +73,12 @@ pub(super) fn rules(before: &Collection, after: &Collection) -> Result<Vec<Strin
         let names = old_rules.as_object().into_iter().flat_map(|rules| rules.keys());
         omitted.extend(names.filter(is_omitted).map(|name| format!("`{name}` of {field}")));
     }
-    for check in checks(&old) {
+    for check in checks(old) {
         let is_successor = |other: &Value| match check.get("name") {
             Some(name) => other.get("name") == Some(name),
             None => ["that", "filter"].iter().all(|member| other.get(*member) == check.get(*member)),
         };
-        if !checks(&new).iter().any(is_successor) {
+        if !checks(new).iter().any(is_successor) {
             omitted.push(format!("the check {}", digits.written(check.get("name").unwrap_or(check))?));
         }
     }

@@ -7,13 +7,16 @@
 
 use std::collections::BTreeSet;
 
-use meshstore_api::model::{
-    migration::{Change, Down, Using},
-    schema::FieldType,
+use meshstore_api::{
+    Result,
+    model::{
+        migration::{Change, Down, Using},
+        schema::FieldType,
+    },
 };
 use serde_json::{Value, json};
 
-use super::is_within;
+use super::{is_within, removed_rules};
 
 /// Strings that may be convertible to a number.
 const NUMERIC: &str = r"^\s*[-+]?[0-9.]";
@@ -72,6 +75,16 @@ pub struct Forecast {
 }
 
 impl Forecast {
+    /// Describes the rules that the next changes remove by omitting them. Call it before [`risks`](Self::risks), which moves on to
+    /// the changes after them. `stored_schema` returns the current schema of a collection as JSON, or an empty text.
+    pub fn removed_rules(
+        &self,
+        changes: &[Change],
+        stored_schema: impl Fn(&str) -> Result<String>,
+    ) -> Result<Vec<String>> {
+        removed_rules::find(&self.earlier, changes, stored_schema)
+    }
+
     /// The risks of the next changes. Without a rollback, only destroyed data counts as a risk.
     pub fn risks(&mut self, changes: &[Change], down: Option<&Down>) -> Vec<Risk> {
         let down = match down {

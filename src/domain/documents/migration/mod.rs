@@ -22,6 +22,7 @@ mod job;
 pub mod losses;
 mod object_filters;
 mod plan;
+mod removed_rules;
 
 use std::collections::BTreeSet;
 
@@ -38,7 +39,7 @@ use meshstore_api::{
         key::{self, prefix_end},
         keyspace::{self, NO_SCOPE},
         kind,
-        migration::{Down, Migration, MigrationFile, MigrationState, NewMigration, Planned, Progress, Steer},
+        migration::{Change, Down, Migration, MigrationFile, MigrationState, NewMigration, Planned, Progress, Steer},
         transaction::{Compare, Operation, Put},
     },
 };
@@ -51,7 +52,7 @@ use self::{draft::Context, losses::Forecast, plan::Plan};
 pub use self::{draft::is_within, job::Migrate};
 use super::{
     access::Actor,
-    collection::{CollectionBatch, OtherIndexes},
+    collection::{Collection, CollectionBatch, OtherIndexes},
     read::count_documents,
 };
 use crate::{Write, check, yaml};
@@ -336,13 +337,20 @@ pub fn undo(view: &View, actor: &Actor, version: u64) -> Result<(Write, Vec<Plan
     Ok((write, planned))
 }
 
-/// Describes the data that undoing a migration would destroy. Errors: `NotFound`; `PermissionDenied`.
+/// Describes the data that undoing a migration would destroy, and the rules that it would remove by omitting them. Errors:
+/// `NotFound`; `PermissionDenied`.
 pub fn losses_of_undo(view: &View, actor: &Actor, version: u64) -> Result<Vec<String>> {
     let (migration, _) = StoredMigration::find(view, service_of(actor)?, version)?;
     let (MigrationFile { down: Down::Changes(changes), .. }, digits) = parse_file(&migration.text)? else {
         return Ok(vec![]);
     };
-    let mut losses = Vec::new();
+    let stored_schema = |name: &str| -> Result<String> {
+        let collection = Collection::find(view, &actor.full_name(name)?)?;
+        Ok(collection.as_ref().and_then(Collection::schema).map_or("", |schema| schema.text()).to_owned())
+    };
+    // The stored schemas have their numbers, not placeholders for them.
+    let with_numbers: Vec<Change> = parsed("migration", &digits.written(&changes)?)?;
+    let mut losses = Forecast::default().removed_rules(&with_numbers, stored_schema)?;
     for risk in Forecast::default().risks(&changes, None) {
         match count_documents(view, actor, &risk.collection, &digits.written(&risk.filter)?) {
             Ok(0) | Err(Error::NotFound { .. }) => {}

@@ -484,3 +484,12 @@ fn a_migration_never_reorders_the_object_in_a_declared_check() {
     let refused = migrate(r#"{"name":"Ada","city":"Ulm"}"#).unwrap_err().to_string();
     assert!(refused.contains("compares whole objects"), "{refused}");
 }
+
+#[test]
+fn the_losses_of_an_undo_include_the_rules_that_it_omits() {
+    let mut store = Store::new(&[]);
+    let change = |rules: Json| json!([{ "changeField": { "collection": COLLECTION, "field": "n", "rules": rules } }]);
+    store.migrate(1, &change(json!({ "type": "string", "unique": true })), &change(json!({ "type": "string" })));
+    let losses = migration::losses_of_undo(&store.0.view(9), &shop(), 1).unwrap();
+    assert_eq!(losses, ["changing the schema of things removes `unique` of n"]);
+}

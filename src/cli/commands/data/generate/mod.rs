@@ -107,6 +107,7 @@ pub(super) struct Request<'w> {
 struct Generated {
     text: String,
     risks: Vec<Risk>,
+    removed_rules: Vec<String>,
 }
 
 /// The migrations that change the collections to match a source.
@@ -149,7 +150,8 @@ async fn generate(
         // Serialized through the type that parses migration files.
         let file = MigrationFile { description: String::new(), up, down: Down::Changes(down) };
         let text = yaml_section("up", &file.up, &hints.digits)? + &yaml_section("down", &file.down, &hints.digits)?;
-        migrations.push(Generated { text, risks: forecast.risks(&file.up, Some(&file.down)) });
+        let removed_rules = losses::removed_rules(&forecast, &file.up, &existing)?;
+        migrations.push(Generated { text, risks: forecast.risks(&file.up, Some(&file.down)), removed_rules });
     }
     Ok(migrations)
 }
@@ -162,7 +164,7 @@ pub(super) async fn run(session: &Session, service: &str, request: &Request<'_>)
         )));
     }
     let migrations = match source {
-        None => vec![Generated { text: TEMPLATE.into(), risks: vec![] }],
+        None => vec![Generated { text: TEMPLATE.into(), risks: vec![], removed_rules: vec![] }],
         Some(source) => generate(session, service, source, request).await?,
     };
     if let Some(source) = source.filter(|_| migrations.is_empty()) {
@@ -173,14 +175,16 @@ pub(super) async fn run(session: &Session, service: &str, request: &Request<'_>)
     std::fs::create_dir_all(directory)?;
     let mut written = Vec::new();
     let mut losses = Vec::new();
-    for (version, Generated { text, risks }) in (first..).zip(migrations) {
+    for (version, Generated { text, risks, removed_rules }) in (first..).zip(migrations) {
         let path = directory.join(format!("{version:04}_{name}.yaml"));
         std::fs::File::create_new(&path)?.write_all(text.as_bytes())?;
         written.push(path.display().to_string());
+        let title = format!("migration {version}");
         if !risks.is_empty() {
             let broker = session.plain_client()?.broker(service);
-            losses.extend(losses::count(&broker, &format!("migration {version}"), risks).await);
+            losses.extend(losses::count(&broker, &title, risks).await);
         }
+        losses.extend(removed_rules.into_iter().map(|message| Loss::of_rules(&title, message)));
     }
     losses::warn(session, &losses);
     let losses: Vec<Value> = losses.iter().map(Loss::json).collect();

@@ -4,7 +4,7 @@
 //! Naming a reference field adds the documents that it refers to; naming `collection.field` adds the documents that
 //! refer to the result through that field. They are returned in the member `_related`, under the name by which they
 //! were requested. They count towards the result's size, so a page ends before the first result that does not fit
-//! together with its related documents.
+//! together with its related documents. Their size is their only limit: a list of them is always complete.
 
 use std::{borrow::Cow, collections::BTreeSet};
 
@@ -32,10 +32,8 @@ use crate::documents::{
 
 /// Maximum number of relations that one query follows.
 const MAX_RELATIONS: usize = 8;
-/// Maximum number of related documents for one document and relation.
-const MAX_RELATED: usize = 100;
-/// Maximum number of referrers that are examined for one document and relation.
-const MAX_EXAMINED: usize = 10 * MAX_RELATED;
+/// How many referrers are read at once.
+const READ_BATCH: usize = 100;
 
 /// The relations that a query follows.
 pub(in crate::documents) struct Related<'q>(Vec<Join<'q>>);
@@ -125,49 +123,63 @@ impl Join<'_> {
             *bytes_left = bytes_left.checked_sub(document.len() + 1).ok_or_else(|| too_large(&id))?;
             Ok(Some(document))
         };
-        let list = |found: Vec<String>| format!("[{}]", found.join(","));
+        let mut found = List::default();
         if self.is_reverse
             && let Some(own) = visible
         {
             // The result must not depend on how many documents of other owners refer to it, so the caller's own documents are
             // searched instead.
-            let mut found = Vec::new();
             let order = Order::default();
             let restricted = RestrictedFilter { matcher: Cow::Borrowed(own), row_filter: None };
             Documents::new(&self.other, &restricted, &order, &projection).visit(view, |key, _| {
-                found.extend(load(&key, Some(&id))?);
-                Ok(found.len() < MAX_RELATED)
+                found.add(load(&key, Some(&id))?);
+                Ok(true)
             })?;
-            return Ok(list(found));
+            return Ok(found.into_json());
         }
         if self.is_reverse {
-            let mut found = Vec::new();
             let mut last = None;
-            let mut examine_budget = MAX_EXAMINED;
-            // A referrer may refer to the document by another field, so one page of them may not be enough.
-            while found.len() < MAX_RELATED && examine_budget > 0 {
-                let referrers = view.referrers_in(key, self.other.documents(), last.as_ref(), MAX_RELATED)?;
-                let Some(end) = referrers.last() else { break };
-                last = Some(end.clone());
-                examine_budget = examine_budget.saturating_sub(referrers.len());
+            loop {
+                let mut referrers = view.referrers_in(key, self.other.documents(), last.as_ref(), READ_BATCH)?;
                 for referrer in &referrers {
-                    if found.len() < MAX_RELATED {
-                        found.extend(load(referrer, Some(&id))?);
-                    }
+                    found.add(load(referrer, Some(&id))?);
+                }
+                last = referrers.pop();
+                if last.is_none() {
+                    return Ok(found.into_json());
                 }
             }
-            return Ok(list(found));
         }
         let document: Value = serde_json::from_str(text).unwrap_or_default();
         let mut ids = schema::referenced_ids(&document, &self.relation.field);
         let mut unique = BTreeSet::new();
         ids.retain(|id| unique.insert(id.clone()));
-        ids.truncate(MAX_RELATED);
-        let mut found = ids.iter().map(|id| load(&self.other.key(id), None));
-        if schema::is_list(&document, &self.relation.field) {
-            return Ok(list(found.filter_map(Result::transpose).collect::<Result<_>>()?));
+        let mut referenced = ids.iter().map(|id| load(&self.other.key(id), None));
+        if !schema::is_list(&document, &self.relation.field) {
+            return Ok(referenced.next().transpose()?.flatten().unwrap_or_else(|| "null".into()));
         }
-        Ok(found.next().transpose()?.flatten().unwrap_or_else(|| "null".into()))
+        for loaded in referenced {
+            found.add(loaded?);
+        }
+        Ok(found.into_json())
+    }
+}
+
+/// A JSON list of documents. It is one text, so that many small documents take no more memory than their size.
+#[derive(Default)]
+struct List(String);
+
+impl List {
+    fn add(&mut self, document: Option<String>) {
+        let Some(document) = document else { return };
+        if !self.0.is_empty() {
+            self.0.push(',');
+        }
+        self.0.push_str(&document);
+    }
+
+    fn into_json(self) -> String {
+        format!("[{}]", self.0)
     }
 }
 

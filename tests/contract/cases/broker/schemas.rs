@@ -241,6 +241,17 @@ async fn relations_are_followed_both_ways(client: &Client) {
     people.insert_many(&others).await.unwrap();
     let red = teams.find(&json!({"_id": "red"})).unwrap().with_related(["people.team"]).page().await.unwrap().items;
     assert_eq!(red[0].parse::<Json>().unwrap()["_related"]["people.team"][0]["_id"], "ada");
+    // Lists of related documents are complete, in both directions.
+    let red = teams.find(&json!({"_id": "red"})).unwrap().with_related(["people.also"]).page().await.unwrap().items;
+    let guests = people.count(&json!({"also": "red"})).await.unwrap();
+    assert!(guests > 150);
+    assert_eq!(red[0].parse::<Json>().unwrap()["_related"]["people.also"].as_array().unwrap().len() as u64, guests);
+    let ids: Vec<String> = (0..150).map(|n| format!("t{n:03}")).collect();
+    let many: Vec<Json> = ids.iter().map(|id| json!({"_id": id})).collect();
+    teams.insert_many(&many).await.unwrap();
+    people.insert(&json!({"_id": "fan", "also": ids})).await.unwrap();
+    let fan = people.find(&json!({"_id": "fan"})).unwrap().with_related(["also"]).page().await.unwrap().items;
+    assert_eq!(fan[0].parse::<Json>().unwrap()["_related"]["also"], json!(many));
     // Read access to a collection does not include the collections that refer to it.
     let guest = service();
     let owner = teams.show().await.unwrap().owner;

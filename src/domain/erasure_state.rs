@@ -24,6 +24,9 @@ const FLOOR_PREFIX: &[u8] = b"floor/";
 const MESH_PREFIX: &[u8] = b"mesh/";
 const NODE_PREFIX: &[u8] = b"node/";
 
+/// Replaces the stored reason why a migration or an index build failed, which may quote ids and values.
+pub(crate) const ERASED_REASON: &str = "the reason was erased; try again to see it";
+
 /// The stage of an erasure. Frozen: new variants need a successor type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {

@@ -11,10 +11,7 @@ use meshstore_core::View;
 
 use super::{Erasure, Progress, Stage};
 use crate::{
-    documents::{
-        collection::{Collection, growth},
-        migration, retention,
-    },
+    documents::{collection::growth, index, migration, retention},
     kv::namespace::Namespace,
     mesh::mailbox,
     search::backfill,
@@ -97,8 +94,8 @@ fn strategy_for(keyspace: Keyspace) -> Option<Strategy> {
         keyspace::DISCARDED_MAIL => Strategy::RunCleanup(mailbox::discarded::erase_unused),
         keyspace::MAIL_MOVES => Strategy::RunCleanup(mailbox::moves::finish_for_erasure),
         keyspace::NAMESPACE_INDEXES => Strategy::RunCleanup(backfill::erase_cursors::<Namespace>),
-        keyspace::COLLECTION_INDEXES => Strategy::RunCleanup(backfill::erase_cursors::<Collection>),
-        keyspace::MIGRATIONS => Strategy::RunCleanup(migration::erase_cursors),
+        keyspace::COLLECTION_INDEXES => Strategy::RunCleanup(index::erase_traces),
+        keyspace::MIGRATIONS => Strategy::RunCleanup(migration::erase_traces),
         keyspace::DOCUMENT_RETENTION => Strategy::RunCleanup(retention::erase_examples),
         keyspace::GROWTH => Strategy::RunCleanup(growth::erase_dropped),
 

@@ -15,6 +15,7 @@ use meshstore_store::codec::{self, Kind};
 use super::{Document, Index, PROGRESS, Progress};
 use crate::{
     documents::collection::{Collection, migrating},
+    erasure_state::{self, ERASED_REASON, Erasure},
     scopes::Scopes,
     search::backfill::{self, BackfillTarget, Checkpoint, Violation, reindexed},
 };
@@ -49,13 +50,31 @@ pub(in crate::documents) fn checked_entries<'i>(
     Ok(Ok(entries))
 }
 
+/// An erasure step that removes one trace of deleted documents from the progress records: a cursor, or the reason why a build
+/// failed, which names documents.
+pub(crate) fn erase_traces(view: &View, erasure: &Erasure) -> Result<erasure_state::Progress> {
+    for (key, record) in view.records(PROGRESS, &[], None, usize::MAX)? {
+        let progress = decode_progress(view, &key, &record)?;
+        if !matches!(progress.failed.as_str(), "" | ERASED_REASON) {
+            let erased = Progress { failed: ERASED_REASON.into(), ..progress };
+            let put = Put::value(codec::encode(Kind::CollectionIndex, &erased));
+            let guard = Compare::written_at(key.clone(), record.mod_revision);
+            return Ok(erasure_state::Progress::Write(vec![guard], vec![Operation::Put { key, put }]));
+        }
+    }
+    backfill::erase_cursors::<Collection>(view, erasure)
+}
+
+fn decode_progress(view: &View, key: &Key, record: &Record) -> Result<Progress> {
+    let corrupt = |error| view.fault(Fault::bug(format!("the record {key} cannot be read: {error}")));
+    codec::decode(Kind::CollectionIndex, &record.value).map_err(corrupt)
+}
+
 impl BackfillTarget for Collection {
     const PROGRESS: ScopeId = PROGRESS;
 
     fn checkpoint(view: &View, key: &Key, record: &Record) -> Result<Option<Checkpoint>> {
-        let corrupt = |error| view.fault(Fault::bug(format!("the record {key} cannot be read: {error}")));
-        let progress: Progress = codec::decode(Kind::CollectionIndex, &record.value).map_err(corrupt)?;
-        let Progress { collection: name, built, behind, .. } = progress;
+        let Progress { collection: name, built, behind, .. } = decode_progress(view, key, record)?;
         Ok(behind.map(|last_key| Checkpoint { target: name, processed: built, last_key }))
     }
 

@@ -54,6 +54,7 @@ use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
 pub use self::build::Build;
+pub(crate) use self::build::erase_traces;
 use self::definition::IndexedField;
 pub(crate) use self::unique::duplicate_error;
 pub(super) use self::{

@@ -47,7 +47,7 @@ use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::erase::erase_cursors;
+pub(crate) use self::erase::erase_traces;
 use self::{draft::Context, losses::Forecast, plan::Plan};
 pub use self::{draft::is_within, job::Migrate};
 use super::{
@@ -68,6 +68,8 @@ const MAX_BYTES: usize = 256 << 10;
 const MAX_CHANGES: usize = 256;
 /// The value of `down` for a migration that cannot be undone.
 const IRREVERSIBLE: &str = "irreversible";
+/// The reason that is stored for a migration that was cancelled.
+const CANCELLED: &str = "it was cancelled";
 
 /// A service's migration state. Frozen (kind `MigrationHead`, version 1).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -431,7 +433,7 @@ pub fn steer(view: &View, actor: &Actor, steer: Steer) -> Result<Write> {
         Steer::Pause => work.paused = true,
         Steer::Resume => work.paused = false,
         Steer::Cancel => {
-            let (mut guards, operations) = job::abort(view, service, head, "it was cancelled")?;
+            let (mut guards, operations) = job::abort(view, service, head, CANCELLED)?;
             guards.push(guard);
             return Ok(Write::guarded(guards, operations));
         }

@@ -1,8 +1,8 @@
-//! An erasure removes the traces that deleted data has left in cursors, samples and examples.
+//! An erasure removes the traces that deleted data has left in cursors, samples, examples and errors.
 
 use meshstore_api::model::{
     ScopeId,
-    document::IndexSpec,
+    document::{IndexSpec, IndexState},
     insight::{DocumentRetention, RetentionStatus},
     keyspace,
     migration::{MigrationState, NewMigration, Steer},
@@ -19,10 +19,11 @@ use serde_json::json;
 use super::{COLLECTION, Store, explain, shop};
 use crate::{
     documents::{
-        collection::{Collection, growth},
+        collection::{self, Collection, growth},
         index, migration, retention,
     },
     erasure::{self, Erase, Order},
+    erasure_state::ERASED_REASON,
 };
 
 const PERSONAL: &str = "b-ada@example.org";
@@ -50,7 +51,11 @@ fn stop_at_deleted_document(store: &mut Store, mut job: impl Sweep) {
         let Step::Propose(_, transaction) = step else { panic!("the backfill has ended") };
         store.0.apply(transaction.then);
     }
-    let key = Collection::find(&store.0.view(9), "shop.things").unwrap().unwrap().key(PERSONAL);
+    delete(store, PERSONAL);
+}
+
+fn delete(store: &mut Store, id: &str) {
+    let key = Collection::find(&store.0.view(9), "shop.things").unwrap().unwrap().key(id);
     store.0.apply(vec![Operation::Delete { key }]);
 }
 
@@ -90,6 +95,36 @@ fn a_paused_migration_is_completed_from_a_cursor_that_was_moved() {
     store.sweep(migration::Migrate::default());
     assert_eq!(migration::list(&store.0.view(9), &shop(), 0).unwrap().0[0].state, MigrationState::Applied);
     assert_eq!(explain(&store, &json!({ "n": 1 }), &[]).returned, 2);
+}
+
+#[test]
+fn erasure_removes_the_value_from_the_error_of_a_migration() {
+    let mut store = Store::new(&[]);
+    store.insert("d", &json!({ "n": PERSONAL }));
+    let change = json!({ "changeField": { "collection": COLLECTION, "field": "n", "rules": { "type": "integer" } } });
+    let text = json!({ "up": [change], "down": [] }).to_string();
+    let new = NewMigration { version: 1, name: "numbers".into(), after: 0, text };
+    let (write, _) = migration::begin(&store.0.view(9), &shop(), &new, "admin").unwrap();
+    store.0.put(write.unwrap());
+    store.sweep(migration::Migrate::default());
+    delete(&mut store, "d");
+    erase(&mut store, PERSONAL);
+    let (listed, _) = migration::list(&store.0.view(9), &shop(), 0).unwrap();
+    assert_eq!((listed[0].state, listed[0].failed.as_str()), (MigrationState::Withdrawn, ERASED_REASON));
+}
+
+#[test]
+fn erasure_removes_the_id_from_the_error_of_an_index() {
+    let mut store = Store::new(&[]);
+    // Its entries are too large for the index.
+    let list: Vec<String> = (0..300).map(|n| format!("{n:0256}")).collect();
+    store.insert(PERSONAL, &json!({ "a": list, "b": "b".repeat(256), "c": "c".repeat(256), "d": "d".repeat(256) }));
+    store.declare(&[IndexSpec::of(["a", "b", "c", "d"].map(SortField::ascending))]);
+    store.build();
+    delete(&mut store, PERSONAL);
+    erase(&mut store, PERSONAL);
+    let (shown, _) = collection::show(&store.0.view(9), &shop(), COLLECTION).unwrap();
+    assert_eq!(shown.indexes[0].state, IndexState::Failed(ERASED_REASON.into()));
 }
 
 #[test]

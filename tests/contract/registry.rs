@@ -581,14 +581,16 @@ async fn contracts_follow_the_defaults_of_the_registry(registry: &Registry) {
     let old = created(registry, "defaults").await;
     let own = created(registry, "defaults").await;
     registry.contracts().act(&own, ContractAction::SetCompatibility(Compatibility::Forward)).await.unwrap();
+    let chosen = created(registry, "defaults").await;
+    registry.contracts().act(&chosen, ContractAction::SetCompatibility(Compatibility::Backward)).await.unwrap();
     registry.set_defaults(Defaults { compatibility: Compatibility::Full }).await.unwrap();
     let new = created(registry, "defaults").await;
     let now = registry.defaults().await;
     let has = async |id: &String| registry.contracts().get(id).await.unwrap().unwrap().compatibility;
-    let found = [has(&old).await, has(&new).await, has(&own).await];
+    let found = [has(&old).await, has(&new).await, has(&own).await, has(&chosen).await];
     registry.set_defaults(Defaults::default()).await.unwrap();
     assert_eq!(now.unwrap().compatibility, Compatibility::Full);
-    assert_eq!(found, [Compatibility::Full, Compatibility::Full, Compatibility::Forward]);
+    assert_eq!(found, [Compatibility::Full, Compatibility::Full, Compatibility::Forward, Compatibility::Backward]);
     assert_eq!([has(&old).await, has(&own).await], [Compatibility::Backward, Compatibility::Forward]);
 }
 

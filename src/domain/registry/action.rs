@@ -69,7 +69,10 @@ fn change(work: &mut UnitOfWork<'_>, stamp: &Stamp, contract: &mut Contract, act
             review::decide(work, stamp, contract, Verdict { version, approved: false, feedback })?;
         }
         ContractAction::Deprecate { reason, replacement } => deprecate(work, stamp, contract, reason, replacement)?,
-        ContractAction::SetCompatibility(compatibility) => contract.compatibility = *compatibility,
+        ContractAction::SetCompatibility(compatibility) => {
+            contract.compatibility = *compatibility;
+            contract.has_own_compatibility = true;
+        }
         ContractAction::SetMetadata(members) => {
             review::check_not_in_review(work, contract)?;
             set_metadata(contract, members)?;

@@ -316,11 +316,11 @@ pub fn set_defaults(view: &View, defaults: &Defaults) -> Result<Write> {
     write.ok_or_else(|| Error::Unexpected("defaults that write nothing".into()))
 }
 
-/// Updates a contract to new defaults, if it had the previous ones.
+/// Updates a contract to new defaults, if it had the previous ones, and not by its own choice.
 pub fn adopt_defaults(view: &View, id: &str, before: Defaults, after: Defaults) -> Result<(Option<Write>, ())> {
     UnitOfWork::run(view, |work| {
         let mut contract: Contract = work.existing(Repository::Contracts, id)?;
-        if contract.compatibility != before.compatibility || before == after {
+        if contract.has_own_compatibility || contract.compatibility != before.compatibility || before == after {
             return Ok(());
         }
         contract.compatibility = after.compatibility;

@@ -21,6 +21,9 @@ pub struct Contract {
     pub owner: String,
     /// Which changes are forbidden.
     pub compatibility: Compatibility,
+    /// Whether `compatibility` was set for this contract, so that it does not follow the registry's default.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_own_compatibility: bool,
     /// The current or last review.
     pub review: Option<Review>,
     /// The earlier version with which reviewers compare this one: the last that was active, or else the first. It is never one

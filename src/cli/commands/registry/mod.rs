@@ -134,7 +134,7 @@ enum Command {
         /// Refuse contracts that get recommendations, such as for a missing owner
         #[arg(long, value_name = "BOOL")]
         refuse_findings: Option<bool>,
-        /// Which changes are refused for new contracts, and for existing ones that have the old default: backward,
+        /// Which changes are refused for new contracts, and for existing ones without a mode of their own: backward,
         /// forward, full or none; see `registry compatibility --help`
         #[arg(long, value_parser = parse_variant::<Compatibility>, value_name = "MODE")]
         compatibility: Option<Compatibility>,

@@ -3,12 +3,19 @@
 //! A backup cannot know what happened after it, or how often it was restored. So the first revision of an epoch comes from the
 //! wall clock, which advances faster than any cluster writes. A record of the skipped range lets reads and watches refuse its
 //! revisions: they belong to a history that is lost.
+//!
+//! An import from etcd skips revisions, too. It loses nothing, so it begins no epoch, and its record only keeps the skipped range
+//! from counting as writes.
+
+use std::cmp::Reverse;
 
 use bytes::Bytes;
 use meshstore_api::{
     Result,
     model::{
-        ScopeId, keyspace,
+        ScopeId,
+        key::prefix_end,
+        keyspace,
         transaction::{Operation, Put, Transaction},
     },
 };
@@ -17,6 +24,9 @@ use crate::{View, constants::RAISED_REVISION};
 
 /// The scope with a record for each epoch. Its last change is at the first revision of the current epoch.
 pub const SCOPE: ScopeId = ScopeId::new(keyspace::EPOCHS, keyspace::NO_SCOPE);
+/// The scope and the key prefix of a record for each import that has raised the revision.
+const IMPORTS: ScopeId = ScopeId::new(keyspace::ETCD, keyspace::NO_SCOPE);
+const IMPORT_PREFIX: &[u8] = b"import/";
 
 /// 2020-01-01, in milliseconds since 1970. Frozen, like `REVISIONS_PER_MS`: together they order the epochs of all
 /// releases.
@@ -44,19 +54,29 @@ pub fn begin(last_kept: u64) -> Transaction {
     Transaction::blind(vec![Operation::Put { key, put: Put::value(Bytes::new()) }])
 }
 
+/// The operation that records an import, for the transaction that raises the revision from `last_used`.
+pub fn record_import(last_used: u64) -> Operation {
+    let key = IMPORTS.key(&[IMPORT_PREFIX, &last_used.to_be_bytes()].concat());
+    Operation::Put { key, put: Put::value(Bytes::new()) }
+}
+
 /// The first revision of the current epoch; 0 if no restore or recovery is recorded.
 pub fn start(view: &View) -> Result<u64> {
     Ok(view.records_back(SCOPE, &[], None, 1)?.first().map_or(0, |(_, record)| record.mod_revision))
 }
 
-/// The revision that lies `count` revisions before that of the view, not counting those that restores and recoveries have skipped.
+/// The revision that lies `count` revisions before that of the view, not counting those that restores, recoveries and imports have
+/// skipped.
 pub fn revision_before(view: &View, count: u64) -> Result<u64> {
     let mut revision = view.revision().saturating_sub(count);
-    for (key, record) in view.records_back(SCOPE, &[], None, usize::MAX)? {
+    let mut jumps = view.records(SCOPE, &[], None, usize::MAX)?;
+    jumps.extend(view.records(IMPORTS, IMPORT_PREFIX, prefix_end(IMPORT_PREFIX).as_deref(), usize::MAX)?);
+    jumps.sort_by_key(|(_, record)| Reverse(record.mod_revision));
+    for (key, record) in jumps {
         if revision >= record.mod_revision {
             break;
         }
-        let last_kept = key.user_bytes().first_chunk().copied().map_or(0, u64::from_be_bytes);
+        let last_kept = key.user_bytes().last_chunk().copied().map_or(0, u64::from_be_bytes);
         revision = revision.saturating_sub(record.mod_revision.saturating_sub(last_kept + 1));
     }
     Ok(revision)

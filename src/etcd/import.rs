@@ -8,7 +8,7 @@ use meshstore_api::{
     Error, Result, limits,
     model::transaction::{Operation, Origin},
 };
-use meshstore_core::{View, constants::RAISED_REVISION};
+use meshstore_core::{View, constants::RAISED_REVISION, epoch};
 use meshstore_domain::{Write, kv::raw::Raw};
 
 use crate::{
@@ -50,6 +50,9 @@ pub fn decide(view: &View, principal: &str, request: &ImportRequest) -> Result<O
         }
     }
     write.transaction.then.insert(0, Operation::RaiseRevision { to: revision + 1 });
+    if revision > view.revision() {
+        write.transaction.then.push(epoch::record_import(view.revision()));
+    }
     let history_limits = history::on_disk(view)?.map(|history| history.limits).unwrap_or_default();
     history::begin_in(&mut write, view, &namespace, history_limits, None)?;
     Ok(Some(write))

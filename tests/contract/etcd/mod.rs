@@ -5,7 +5,7 @@ mod large_revisions;
 mod users;
 
 use futures_util::{StreamExt as _, future::join_all, stream};
-use meshstore::client::{AuditFilter, Event, Isolation, NamespaceSettings, Set, Value};
+use meshstore::client::{AuditFilter, Event, HistoryLimits, HistoryTarget, Isolation, NamespaceSettings, Set, Value};
 use meshstore_api::{
     limits,
     model::watch::{Change, Keys, Target},
@@ -291,6 +291,33 @@ async fn an_import_keeps_revisions_and_ends_earlier_watches() {
     assert_eq!(etcd.range(0).await.unwrap().count, 0);
     assert_eq!(etcd.range(1_001).await.unwrap().kvs, [key]);
     assert!(errors::COMPACTED.is(&etcd.range(950).await.unwrap_err()));
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_revisions_that_an_import_skips_do_not_empty_histories() {
+    let nodes = Nodes::start(1, "memory").await;
+    let etcd = Etcd::of(&nodes).await;
+    let client = nodes.ready().await;
+    let long = client.history(&HistoryTarget::Config);
+    long.keep(HistoryLimits { max_revisions: 1_000, ..Default::default() }).await.unwrap();
+    let short = client.history(&HistoryTarget::Routes);
+    short.keep(HistoryLimits { max_revisions: 1, ..Default::default() }).await.unwrap();
+    client.config().save("k", &1).await.unwrap();
+    for revision in [50_000, 90_000] {
+        etcd.call::<wire::Done>(path::IMPORT, wire::ImportRequest { kvs: vec![], revision }).await.unwrap();
+    }
+    // Two passes of the sweep, so one has visited every history since the imports.
+    for pass in ["1", "2"] {
+        client.routes().save_json("r", pass).await.unwrap();
+        for value in ["1", "2"] {
+            etcd.put(put("other", value)).await.unwrap();
+        }
+        while short.show().await.unwrap().changes > 0 {
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    }
+    assert_eq!(long.show().await.unwrap().changes, 1);
     nodes.stop().await;
 }
 

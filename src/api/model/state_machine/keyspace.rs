@@ -91,7 +91,8 @@ pub const ATTRIBUTES: Keyspace = 0x42;
 pub const NAMESPACE_INDEXES: Keyspace = 0x44;
 
 /// `compacted`: the revision (u64 BE) before which clients of etcd's API may not read. `history` (empty): a history has been
-/// enabled for their keys. etcd's keys themselves are in [`VALUES`].
+/// enabled for their keys. `import/` and a revision (u64 BE; empty): an import has raised the revision from there to that of the
+/// record. etcd's keys themselves are in [`VALUES`].
 pub const ETCD: Keyspace = 0x45;
 /// Collections of documents, by `service.collection`.
 pub const COLLECTIONS: Keyspace = 0x60;

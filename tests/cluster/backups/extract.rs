@@ -3,7 +3,8 @@
 use std::{collections::BTreeMap, fs, time::Duration};
 
 use meshstore::client::{
-    Declaration, Event, HistoryLimits, IndexSpec, Keys, Permission, Set, SortField, Target, Value, Watch, Watched,
+    Declaration, Event, HistoryLimits, IndexSpec, Keys, NewMigration, Permission, Set, SortField, Target, Value, Watch,
+    Watched,
 };
 use meshstore_test_support::processes::{json, run, text, until};
 use serde_json::json;
@@ -158,4 +159,53 @@ async fn an_extract_keeps_leases_owners_and_the_limits_of_the_history() {
     for target in ["namespace:copy", "collection:shop.copy"] {
         assert_eq!(client.history(&target.parse().unwrap()).show().await.unwrap().limits, limits);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn missing_documents_return_to_a_referenced_collection_with_their_owners() {
+    let cluster = fixture::start(1, fixture::EAGER);
+    let client = cluster.client();
+    let home = tempfile::tempdir().unwrap();
+    let staff = client.broker("shop").collection("staff");
+    let fields = json!({ "boss": { "type": "string", "references": "staff" }, "desk": { "unique": true } });
+    let schema = json!({ "ownerField": "_owner", "fields": fields });
+    staff.declare(Declaration::new().schema(&schema)).await.unwrap();
+    staff.grant_access("mail", Permission::Write, "", None).await.unwrap();
+    let of_mail = client.broker("mail").collection("shop.staff");
+    // In the order of the ids, each of the first two refers to the next.
+    for document in [
+        json!({ "_id": "c", "desk": 3 }),
+        json!({ "_id": "b", "desk": 2, "boss": "c" }),
+        json!({ "_id": "a", "desk": 1, "boss": "b" }),
+        json!({ "_id": "displaced", "desk": 4 }),
+        json!({ "_id": "edited", "desk": 5 }),
+    ] {
+        of_mail.insert(&document).await.unwrap();
+    }
+    let endpoints = cluster.endpoints().join(",");
+    let file = home.path().join("backup");
+    json(&["--endpoints", &endpoints, "backup", "create", text(&file)]);
+    for id in ["a", "b", "c", "displaced"] {
+        staff.delete(&json!({ "_id": id })).await.unwrap();
+    }
+    staff.replace("edited", &json!({ "desk": 4 })).await.unwrap();
+
+    let restore =
+        ["--endpoints", &endpoints, "backup", "extract", text(&file), "--collection", "shop.staff", "--missing"];
+    let (code, _, error) = run(&restore);
+    assert!(code == 5 && error.contains("restores the rest"), "{error}");
+    assert_eq!(of_mail.count(&json!({})).await.unwrap(), 4, "all but the one whose desk is taken");
+    staff.replace("edited", &json!({ "desk": 6 })).await.unwrap();
+    assert_eq!(json(&restore)["written"], 1);
+    assert_eq!(staff.count(&json!({ "_owner": "mail" })).await.unwrap(), 5);
+    assert_eq!(of_mail.count(&json!({ "_id": "edited", "desk": 6 })).await.unwrap(), 1);
+
+    let change = json!({ "renameField": { "collection": "staff", "from": "desk", "to": "seat" } });
+    let back = json!({ "renameField": { "collection": "staff", "from": "seat", "to": "desk" } });
+    let migration = json!({ "up": [change], "down": [back] }).to_string();
+    let migrations = client.migrations("shop");
+    migrations.begin(NewMigration { version: 1, name: "seat".into(), after: 0, text: migration }, false).await.unwrap();
+    assert_eq!(migrations.wait(1, |_| ()).await.unwrap().failed, "");
+    let (code, _, error) = run(&restore);
+    assert!(code == 5 && error.contains("was migrated since the backup"), "{error}");
 }

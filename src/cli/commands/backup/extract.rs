@@ -6,7 +6,7 @@ use clap::Args;
 use indicatif::ProgressBar;
 use meshstore_api::Error;
 use meshstore_client::{
-    Client, Declaration, Documents, HistoryTarget, Index,
+    Client, Declaration, Documents, HistoryTarget, Index, Migration, MigrationState,
     storage::{
         Remote,
         transfer::{self, Difference, Keys},
@@ -30,8 +30,11 @@ pub(crate) struct Extract {
     #[arg(long, value_name = "SERVICE.NAME")]
     collection: Option<String>,
     /// Name of the copy in the cluster; nothing may have this name yet
-    #[arg(long, value_name = "NAME", required_unless_present = "diff", conflicts_with = "diff")]
+    #[arg(long, value_name = "NAME", required_unless_present_any = ["diff", "missing"], conflicts_with = "diff")]
     to: Option<String>,
+    /// Put the documents that the collection in the cluster lacks back into it, and leave its other documents as they are
+    #[arg(long, conflicts_with_all = ["namespace", "to", "diff"])]
+    missing: bool,
     /// Change nothing, and show how the namespace or collection in the backup differs from the one in the cluster
     #[arg(long)]
     diff: bool,
@@ -64,6 +67,7 @@ impl Extract {
                 print_difference(session, name, &transfer::compare_namespaces(&live, name, &from, name).await?)
             }
             (Some(name), _, Some(to)) => copy_namespace(session, &from, name, to).await,
+            (None, Some(name), None) if self.missing => restore_missing(session, &from, name).await,
             (None, Some(name), None) => compare_collection(session, &from, name).await,
             (None, Some(name), Some(to)) => copy_collection(session, &from, name, to).await,
             (None, None, _) => Err(Failure::usage("pass --namespace or --collection")),
@@ -120,7 +124,7 @@ async fn copy_collection(session: &Session, from: &Client, name: &str, to: &str)
     };
     live.declare(declaration).await?;
     let bar = ProgressBar::new(info.documents);
-    let copying = source.copy_to(&live, |written| bar.set_position(written));
+    let copying = source.copy_to(&live, |read| bar.set_position(read));
     let written = copying.await.map_err(|error| {
         let command = format!("meshstore broker drop {}", shell_quote(to));
         let advice = format!("the documents copied so far are in {to}: run `{command}` before you try again");
@@ -129,6 +133,39 @@ async fn copy_collection(session: &Session, from: &Client, name: &str, to: &str)
     bar.finish_and_clear();
     keep_history(session, from, &HistoryTarget::Collection(name.into()), &HistoryTarget::Collection(to.into())).await?;
     print_copied(session, name, to, written)
+}
+
+/// Copies the documents that only the backup has into the collection `name` of the cluster.
+async fn restore_missing(session: &Session, from: &Client, name: &str) -> Result<(), Failure> {
+    let client = session.writer()?;
+    let source = collection(from, name)?;
+    let live = collection(&client, name)?;
+    let bar = ProgressBar::new(source.show().await?.documents);
+    if migrations_of(from, name).await? != migrations_of(&client, name).await? {
+        return Err(Failure::Unmet(format!(
+            "{name} was migrated since the backup, so the documents in the backup may not fit: bring it to the same \
+             migration first (`meshstore data rollback`), or copy them into a new collection with --to"
+        )));
+    }
+    let written = source.copy_to(&live, |read| bar.set_position(read)).await.map_err(|error| {
+        Failure::Api(error).after("the documents restored so far remain, and the same command restores the rest")
+    })?;
+    bar.finish_and_clear();
+    print_copied(session, name, name, written)
+}
+
+/// The texts of the migrations in effect that name the collection.
+async fn migrations_of(client: &Client, name: &str) -> Result<Vec<String>, Failure> {
+    let (service, short_name) = split_name(name)?;
+    let json_names = [json!(name).to_string(), json!(short_name).to_string()];
+    let is_in_effect = |migration: &Migration| match migration.state {
+        MigrationState::Applied => true,
+        MigrationState::Running | MigrationState::Paused => migration.back,
+        MigrationState::Withdrawn => false,
+    };
+    let migrations = client.migrations(service).all().await?;
+    let texts = migrations.into_iter().filter(is_in_effect).map(|migration| migration.text);
+    Ok(texts.filter(|text| json_names.iter().any(|json_name| text.contains(json_name.as_str()))).collect())
 }
 
 /// Begins a history of the copy if the original has one, with the same limits. A swap would otherwise leave the name without one.
@@ -157,9 +194,12 @@ fn check_name_unused(info: Result<(), Error>, name: &str) -> Result<(), Failure>
 
 /// A collection by its full name, accessed as its owner.
 fn collection(client: &Client, name: &str) -> Result<Documents, Failure> {
-    let (service, collection) =
-        name.split_once('.').ok_or_else(|| Failure::usage(format!("{name}: write the collection as SERVICE.NAME")))?;
+    let (service, collection) = split_name(name)?;
     Ok(client.broker(service).collection(collection))
+}
+
+fn split_name(name: &str) -> Result<(&str, &str), Failure> {
+    name.split_once('.').ok_or_else(|| Failure::usage(format!("{name}: write the collection as SERVICE.NAME")))
 }
 
 /// The documents of a collection as of one revision, in the order of their ids.

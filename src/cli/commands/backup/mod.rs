@@ -116,17 +116,18 @@ pub(crate) enum Command {
             Example:\n  \
             meshstore backup status")]
     Status,
-    /// Copy one namespace or collection from a backup into the running cluster under another name, or compare them
+    /// Copy one namespace or collection from a backup into the running cluster, or compare them
     #[command(
         after_help = format!("\
             The backup is restored into a temporary node on this machine, from which the data is copied with \
-            ordinary writes. Older versions, leases and grants are not copied. To put the copy in place of the \
+            ordinary writes. Older versions and grants are not copied. To put the copy in place of the \
             original, use `meshstore kv namespace swap` or `meshstore broker swap`.\n\n\
             {LOCATIONS}\n\n\
             Examples:\n  \
             meshstore backup extract /srv/backups --namespace billing --diff\n  \
             meshstore backup extract /srv/backups --namespace billing --to billing-before\n  \
-            meshstore backup extract /srv/backups --collection shop.orders --to shop.old")
+            meshstore backup extract /srv/backups --collection shop.orders --to shop.old\n  \
+            meshstore backup extract /srv/backups --collection shop.customers --missing")
     )]
     Extract(extract::Extract),
     /// Delete old backups from a location

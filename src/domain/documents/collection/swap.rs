@@ -67,8 +67,8 @@ fn check_unreferenced(view: &View, collection: &Collection, partner: &Collection
     match referrers.first() {
         None => Ok(()),
         Some(other) => Err(Error::Refused(format!(
-            "documents of {other} refer to those of {name}, and would not follow the swap: copy the missing documents \
-             into {name} instead",
+            "documents of {other} refer to those of {name}, and would not follow the swap: restore the missing \
+             documents of {name} instead, with `meshstore backup extract --missing`",
             name = collection.name()
         ))),
     }

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, fs, time::Duration};
 
 use meshstore::client::{
-    Declaration, Event, HistoryLimits, IndexSpec, Keys, NewMigration, Permission, Set, SortField, Target, Value, Watch,
-    Watched,
+    Declaration, DocumentRetention, Event, HistoryLimits, IndexSpec, Keys, NewMigration, Permission, Set, SortField,
+    Target, Value, Watch, Watched,
 };
 use meshstore_test_support::processes::{json, run, text, until};
 use serde_json::json;
@@ -208,4 +208,32 @@ async fn missing_documents_return_to_a_referenced_collection_with_their_owners()
     assert_eq!(migrations.wait(1, |_| ()).await.unwrap().failed, "");
     let (code, _, error) = run(&restore);
     assert!(code == 5 && error.contains("was migrated since the backup"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_extract_restarts_the_ages_for_retention_only_on_request() {
+    let cluster = fixture::start(1, fixture::EAGER);
+    let broker = cluster.client().broker("shop");
+    let home = tempfile::tempdir().unwrap();
+    let orders = broker.collection("orders");
+    orders.declare(Declaration::new()).await.unwrap();
+    orders.insert(&json!({ "_id": "a" })).await.unwrap();
+    let rule = |field: &str| DocumentRetention { after_ms: 86_400_000, field: field.into(), archive: false };
+    orders.set_retention(rule("closed_at")).await.unwrap();
+    let endpoints = cluster.endpoints().join(",");
+    let file = home.path().join("backup");
+    json(&["--endpoints", &endpoints, "backup", "create", text(&file)]);
+    let extract = ["--endpoints", &endpoints, "backup", "extract", text(&file), "--collection", "shop.orders"];
+    assert_eq!(json(&[&extract[..], &["--to", "shop.dated"]].concat())["written"], 1);
+
+    orders.delete(&json!({ "_id": "a" })).await.unwrap();
+    for (field, options) in [("", &["--to", "shop.before"][..]), ("_updated_at", &["--missing"][..])] {
+        orders.clear_retention().await.unwrap();
+        orders.set_retention(rule(field)).await.unwrap();
+        let (code, _, error) = run(&[&extract[..], options].concat());
+        assert!(code == 5 && error.contains("--restart-ages"), "{error}");
+    }
+    assert!(broker.collection("before").show().await.is_err());
+    assert_eq!(orders.count(&json!({})).await.unwrap(), 0);
+    assert_eq!(json(&[&extract[..], &["--missing", "--restart-ages"]].concat())["written"], 1);
 }

@@ -35,6 +35,9 @@ pub(crate) struct Extract {
     /// Put the documents that the collection in the cluster lacks back into it, and leave its other documents as they are
     #[arg(long, conflicts_with_all = ["namespace", "to", "diff"])]
     missing: bool,
+    /// Copy a collection although its retention rule counts from each document's insertion or last write, which start over
+    #[arg(long, conflicts_with_all = ["namespace", "diff"])]
+    restart_ages: bool,
     /// Change nothing, and show how the namespace or collection in the backup differs from the one in the cluster
     #[arg(long)]
     diff: bool,
@@ -60,6 +63,11 @@ impl Extract {
 
     /// Copies the data, or compares it with `--diff`. `from` is a client of the restored backup.
     async fn extract(&self, session: &Session, from: Client) -> Result<(), Failure> {
+        if let Some(name) = self.collection.as_ref().filter(|_| !self.diff && !self.restart_ages) {
+            // The rule in the cluster applies after a swap. The one in the backup may have been lost with the collection.
+            check_no_age_rule(&from, name).await?;
+            check_no_age_rule(&session.writer()?, name).await?;
+        }
         match (&self.namespace, &self.collection, &self.to) {
             (Some(name), _, None) => {
                 let from = Remote::new(from);
@@ -152,6 +160,22 @@ async fn restore_missing(session: &Session, from: &Client, name: &str) -> Result
     })?;
     bar.finish_and_clear();
     print_copied(session, name, name, written)
+}
+
+/// Refuses a collection whose retention rule counts from a timestamp that a copy cannot keep.
+async fn check_no_age_rule(client: &Client, name: &str) -> Result<(), Failure> {
+    let field = match collection(client, name)?.retention().await {
+        // A caller who may not read the collection cannot put a copy in its place either.
+        Err(Error::NotFound { .. } | Error::PermissionDenied(_)) => return Ok(()),
+        status => status?.retention.field,
+    };
+    if !matches!(field.as_str(), "" | "_created_at" | "_updated_at") {
+        return Ok(());
+    }
+    Err(Failure::Unmet(format!(
+        "the retention rule of {name} counts from when a document was written, so copied documents would be kept for a whole \
+         period again; nothing was copied: pass --restart-ages to accept that"
+    )))
 }
 
 /// The texts of the migrations in effect that name the collection.

@@ -299,6 +299,20 @@ test('a table is previewed with the types of the schema, and imported once nothi
   );
 });
 
+test('an export gets new owners only on request', async () => {
+  await fill('shop.diaries', [], '--schema', '{ownerField: _owner}');
+  await visit('collections/shop.diaries');
+  await click('Import');
+  await chooseFile('diaries.json', '{"_id":"a"}\n{"_id":"b"}\n');
+  await see('2 documents:', dialog);
+  await click('Import', dialog);
+  await see('their owners could change', dialog);
+  expect(await meshstore('doc', 'count', 'shop.diaries')).toBe('0');
+  await dialog.getByLabel('Import as new documents').check();
+  await confirm('Import');
+  await see('2 of 2 documents imported.');
+});
+
 test('an import stops at a refused document, and goes on from there', async () => {
   await fill('shop.tickets', [{ _id: '1100' }]);
   await visit('collections/shop.tickets');

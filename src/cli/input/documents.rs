@@ -69,6 +69,11 @@ impl<'a> DocumentInput<'a> {
         Ok(Self { path, reader: Box::new(Cursor::new(head).chain(rest)), options, bytes, is_table })
     }
 
+    /// Whether the documents come from a file or standard input.
+    pub(crate) fn is_file(&self) -> bool {
+        self.path.is_some()
+    }
+
     /// Reads all documents of a non-tabular input: one document, a sequence, or an array. If `each` is set, malformed
     /// documents are passed through unchanged, so that they are rejected individually.
     pub(crate) fn read_all(self, each: bool) -> Result<Vec<String>, Failure> {

@@ -115,3 +115,22 @@ fn an_insert_is_resumed_after_a_refused_document_was_corrected() {
     insert(&cluster, file("{\"a\": 1}"), &["--lines", "--resume", "1000"]).unwrap();
     assert_eq!(count(&cluster, "{}"), 1_201);
 }
+
+#[test]
+fn an_export_gets_new_owners_and_times_to_live_only_on_request() {
+    for rule in [["--schema", "{ownerField: _owner}"], ["--schema", "{ownerField: by}"], ["--ttl", "1h"]] {
+        let cluster = start();
+        run(&cluster, &[&["broker", "declare", "shop.items"][..], &rule[..]].concat()).unwrap();
+        insert(&cluster, r#"{"by": "ada"}"#, &[]).expect("a file without IDs is no export");
+        let lines = run(&cluster, &["doc", "find", "shop.items", "--raw"]).unwrap();
+        let table = run(&cluster, &["doc", "find", "shop.items", "--csv"]).unwrap();
+        run(&cluster, &["doc", "delete", "shop.items", r#"{"by": "ada"}"#]).unwrap();
+        for (export, options) in [(&lines, &[][..]), (&lines, &["--lines"][..]), (&table, &[][..])] {
+            let refusal = insert(&cluster, export, options).unwrap_err();
+            assert!(refusal.contains("--as-new"), "{rule:?}: {refusal}");
+        }
+        assert_eq!(count(&cluster, "{}"), 0);
+        insert(&cluster, &lines, &["--lines", "--as-new"]).unwrap();
+        assert_eq!(count(&cluster, "{}"), 1);
+    }
+}

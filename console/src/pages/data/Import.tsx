@@ -12,6 +12,7 @@ import type { Collection } from '../../generated/meshstore/v1/broker_pb';
 import { useRead } from '../../shell/read';
 import { ImportOptions } from './ImportOptions';
 import { Insertion } from './insertion';
+import { members } from './json';
 import { parseFile, type ImportSource, type ParsedFile, type ReadOptions } from './notation';
 import { ObjectTable } from './ObjectTable';
 import { refuse } from './refuse';
@@ -33,7 +34,7 @@ export function Import({ collection, onDone }: ImportProps): JSX.Element {
   const [done, setDone] = useState(0);
   const [isSending, setSending] = useState(false);
   const send = async (fields: FormData, closed: AbortSignal): Promise<void> => {
-    const current = insertion ?? (await beginInsertion(source.current, closed));
+    const current = insertion ?? (await beginInsertion(source.current, fields.has('asNew'), closed));
     setInsertion(current);
     setSending(true);
     try {
@@ -56,6 +57,12 @@ export function Import({ collection, onDone }: ImportProps): JSX.Element {
     <ChangeButton label="Import" title={`Import a file into ${collection.name}`} send={send}>
       <fieldset class="stack data-import" hidden={!!insertion} disabled={!!insertion}>
         <FileChoice collection={collection} onChange={(chosen) => (source.current = chosen)} />
+        {lossOfExport(collection) && (
+          <label class="data-check">
+            <input type="checkbox" name="asNew" />
+            Import as new documents
+          </label>
+        )}
       </fieldset>
       {insertion && (
         <>
@@ -78,10 +85,27 @@ export function Import({ collection, onDone }: ImportProps): JSX.Element {
   );
 }
 
-async function beginInsertion(source: ImportSource | undefined, signal: AbortSignal): Promise<Insertion> {
+async function beginInsertion(
+  source: ImportSource | undefined,
+  asNew: boolean,
+  signal: AbortSignal,
+): Promise<Insertion> {
   const parsed = source && (await parseFile(checked(source), { signal }));
   if (!parsed || parsed.error) refuse('Nothing was imported: choose a file that can be read.');
+  const loss = lossOfExport(source.collection);
+  if (loss && !asNew && parsed.documents.some(({ json }) => members(json).has('_id'))) {
+    refuse(
+      `Nothing was imported: the documents have IDs, like an export, but ${loss}. ` +
+        'Restore them with meshstore backup extract, or check “Import as new documents”.',
+    );
+  }
   return new Insertion(source.collection.name, source.file.name, parsed.documents);
+}
+
+/** What exported documents would lose by being inserted into this collection. */
+function lossOfExport({ schemaJson, settings }: Collection): string | undefined {
+  if (members(schemaJson).has('ownerField')) return 'it does not say who inserted them, so their owners could change';
+  return settings?.ttlMs ? 'their time to live would start over' : undefined;
 }
 
 /** Rejects oversized and unsupported files without uploading them. */

@@ -14,7 +14,10 @@ use meshstore_client::{
     Documents,
     batches::{BulkInsert, Checkpoint, parts},
 };
-use meshstore_notation::{Document, csv, ids, syntax::is_json};
+use meshstore_notation::{
+    Document, csv, ids,
+    syntax::{is_json, members},
+};
 
 use super::{bulk::counter, insert_report::Report};
 use crate::{
@@ -49,6 +52,10 @@ pub(super) struct Insert {
     /// Continue an insert that has failed, at the position that its error names; the input must be the same
     #[arg(long, value_name = "POSITION")]
     resume: Option<Checkpoint>,
+    /// Import documents with IDs although the collection has owners or a time to live: you count as their inserter, and the
+    /// time starts over
+    #[arg(long)]
+    as_new: bool,
     #[command(flatten)]
     table: TableOptions,
 }
@@ -60,16 +67,18 @@ impl Insert {
         let inputs = self.documents.iter().map(|argument| DocumentInput::open(argument, &options));
         let inputs = inputs.collect::<Result<Vec<_>, _>>()?;
         let has_table = inputs.iter().any(|input| input.is_table);
+        // A schema cannot be read within a transaction, and a sample of the documents should not make it conflict.
+        let stored = session.plain_client()?.broker(service).collection(collection);
+        let has_file = inputs.iter().any(DocumentInput::is_file);
+        let export_check = ExportCheck { stored: (has_file && !self.as_new).then(|| stored.clone()) };
         if !self.lines && !has_table {
             if self.resume.is_some() {
                 return Err(Failure::usage(
                     "--resume applies only to inserts in batches: tables, and JSON with --lines",
                 ));
             }
-            return self.insert_together(session, &documents, inputs).await;
+            return self.insert_together(session, &documents, inputs, export_check).await;
         }
-        // A schema cannot be read within a transaction, and a sample of the documents should not make it conflict.
-        let stored = session.plain_client()?.broker(service).collection(collection);
         let schema = if has_table { stored.show().await?.schema } else { String::new() };
         let mut types = TableTypes::new(stored, &schema);
         let json_bytes = inputs.iter().map(|input| input.bytes.filter(|_| !input.is_table)).sum();
@@ -84,7 +93,8 @@ impl Insert {
         }
         let bar = progress_bar(json_bytes);
         let mut report = Report::new(terminal::stdout(), session.out.json);
-        let mut target = Target { bulk: BulkInsert::new(documents.clone(), self.each, checkpoint), documents };
+        let mut target =
+            Target { bulk: BulkInsert::new(documents.clone(), self.each, checkpoint), documents, export_check };
         let inserted = insert_all(&mut target, input, &mut report, &bar, IdNote::new(&session.out)).await;
         bar.finish_and_clear();
         let reached = target.bulk.end().await;
@@ -99,6 +109,7 @@ impl Insert {
         session: &Session,
         documents: &Documents,
         inputs: Vec<DocumentInput<'_>>,
+        mut export_check: ExportCheck,
     ) -> Result<(), Failure> {
         let texts = inputs.into_iter().map(|input| input.read_all(self.each)).collect::<Result<Vec<_>, _>>()?.concat();
         if texts.iter().all(|text| text.trim().is_empty()) {
@@ -117,6 +128,7 @@ impl Insert {
             texts.iter().try_for_each(|text| printer.print(text))?;
             return Ok(printer.finish()?);
         }
+        export_check.check(&texts).await?;
         let mut report = Report::new(terminal::stdout(), session.out.json);
         report.add(&documents.insert_texts(texts, self.each).await?);
         report.end()
@@ -138,6 +150,38 @@ fn with_resume_hint(failure: Failure, reached: Checkpoint) -> Failure {
         }
         _ => failure.after(&format!("to store each document once, repeat the command with --resume {reached}")),
     }
+}
+
+/// Refuses to import an export where an insert replaces what the export lacks: who inserted each document, and when it expires.
+/// Documents from a file count as an export if they have IDs.
+struct ExportCheck {
+    /// The collection, as long as there is something to check.
+    stored: Option<Documents>,
+}
+
+impl ExportCheck {
+    async fn check(&mut self, texts: &[String]) -> Result<(), Failure> {
+        let Some(stored) = self.stored.take_if(|_| texts.iter().any(|text| has_member(text, "_id"))) else {
+            return Ok(());
+        };
+        let collection = stored.show().await?;
+        let loss = if has_member(&collection.schema, "ownerField") {
+            "has an ownerField, and an export does not say who inserted them, so their owners could change"
+        } else if collection.settings.ttl_ms > 0 {
+            "has a time to live, which would start over"
+        } else {
+            return Ok(());
+        };
+        Err(Failure::Unmet(format!(
+            "these documents have IDs, like an export, but {} {loss}: restore them with `meshstore backup extract`, or pass \
+             --as-new to insert them as new documents",
+            collection.name
+        )))
+    }
+}
+
+fn has_member(json: &str, wanted: &str) -> bool {
+    json.contains(wanted) && members(json).is_some_and(|members| members.iter().any(|(name, _)| name == wanted))
 }
 
 /// Prints, at most once, the note that numeric IDs are converted to strings.
@@ -273,6 +317,7 @@ impl Input<'_> {
 struct Target {
     documents: Documents,
     bulk: BulkInsert,
+    export_check: ExportCheck,
 }
 
 async fn insert_all<W: Write>(
@@ -285,6 +330,7 @@ async fn insert_all<W: Write>(
     let by_bytes = bar.length().is_some();
     let mut batch = input.first()?;
     while !batch.texts.is_empty() {
+        target.export_check.check(&batch.texts).await?;
         bar.suspend(|| id_note.print_once(&batch.texts));
         let mut locations = batch.locations.as_slice();
         for part in parts(&batch.texts) {

@@ -114,6 +114,32 @@ async fn a_watch_passes_changes_to_its_command_as_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_command_of_a_watch_misses_no_deletion() {
+    let cluster = fixture::start(1, &[]);
+    let client = cluster.client();
+    client.kv("live").set_json("gone", &1).await.unwrap();
+    client.kv("other").set_json("new", &1).await.unwrap();
+    let watch = |options: &[&str]| {
+        let command = ["--json", "--", "sh", "-c", "echo $MESHSTORE_WATCH_EVENT $MESHSTORE_WATCH_KEY >&2"];
+        start(&cluster, &[&["watch", "kv", "-n", "live"][..], options, &command[..]].concat())
+    };
+    let mut from_now = watch(&["--progress", "50ms"]);
+    let mut with_content = watch(&["--current", "--count", "3"]);
+    let mut progress = BufReader::new(from_now.stdout.take().unwrap());
+    assert!(line(&mut progress).await.contains("progress"));
+    let mut content = BufReader::new(with_content.stdout.take().unwrap());
+    assert!(line(&mut content).await.contains("gone"));
+    assert!(line(&mut content).await.contains("current"));
+    json(&["--endpoints", &cluster.endpoints()[0], "kv", "namespace", "swap", "live", "other"]);
+
+    let output = from_now.wait_with_output().await.unwrap();
+    assert_eq!(output.status.code(), Some(5), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("begin again with --current"), "{output:?}");
+    let output = with_content.wait_with_output().await.unwrap();
+    assert!(output.status.success() && String::from_utf8_lossy(&output.stderr).contains("deleted gone"), "{output:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_benchmark_deletes_its_keys_unless_asked_to_keep_them() {
     let cluster = fixture::start(1, &[]);
     let state = cluster.client().state();

@@ -33,7 +33,8 @@ COMMAND gets the change as one line of JSON on standard input, and these environ
   MESHSTORE_WATCH_REVISION  Revision of the change
 If a value is binary or has more than 64 KiB, the watch ends with 5 before it runs the command, unless you pass
 --no-value. If the command fails, the watch ends with its exit code. On Ctrl-C the watch waits for the
-command; if the watch is killed, so is the command.";
+command; if the watch is killed, so is the command. If deletions were missed, the watch ends with 5. With --current
+it remembers the keys, and can report those deletions.";
 
 /// Runs the handler command, if there is one. `change` is the event as `--json` prints it. Errors: if the change
 /// does not fit into the variables; if the command cannot be started, or exits with a failure.

@@ -282,6 +282,13 @@ async fn show(session: &Session, builder: WatchBuilder, args: &WatchArgs) -> Res
             Event::Current { revision } => out.print(&json!({ "event": "current", "revision": revision }), || {
                 format!("revision {revision}  end of the current content; changes follow")
             })?,
+            // The command is run only for changes, so it would never learn that some are missing.
+            Event::Reset { after, complete: false } if !args.command.is_empty() => {
+                return Err(Failure::Unmet(format!(
+                    "the changes after revision {after} are no longer kept, and the watch cannot tell what was deleted since \
+                     then: discard what the command has derived from earlier changes, and begin again with --current"
+                )));
+            }
             Event::Reset { after, complete } => {
                 let caveat = if complete { "" } else { ", without deletions" };
                 out.print(&json!({ "event": "reset", "after_revision": after, "complete": complete }), || {

@@ -66,9 +66,10 @@ async fn kills_during_rotations_lose_nothing() {
     let keys = KeyFile::generate();
     let mut cluster = start(3, EAGER, Some(&keys)).await;
     let mut load = Load::start(&cluster, BYTES);
+    let mut rotate_to_last = String::new();
     for writes_before_kill in [0, 20, 100] {
         load.more(200).await;
-        keys.add_key();
+        rotate_to_last = format!("m encryption rotate --key-id {}", keys.add_key());
         for node in &cluster.nodes {
             node.pinned().cluster().rotate_key().await.unwrap();
         }
@@ -76,7 +77,7 @@ async fn kills_during_rotations_lose_nothing() {
         cluster.kill_all();
         cluster.start_all().await;
     }
-    succeed(&cluster, "m encryption rotate");
+    succeed(&cluster, &rotate_to_last);
     cluster.kill_all();
     keys.drop_old_keys();
     cluster.start_all().await;
@@ -156,16 +157,16 @@ async fn a_rotation_fails_until_the_new_key_is_the_first_on_every_node() {
     copy_to(1, &format!("{old}\n{}", keys.read()));
     expect(&cluster, "m encryption rotate", 5, "put the new one first");
     copy_to(1, &keys.read());
+    expect(&cluster, "m encryption rotate", 5, "node 2 found no new key");
     // On the second attempt, node 1 has nothing to rotate either.
-    for _ in 0..2 {
-        expect(&cluster, "m encryption rotate", 5, "node 2 found no new key");
-    }
+    expect(&cluster, "m encryption rotate", 5, "found no new key");
     copy_to(2, &keys.read());
-    for command in ["m encryption rotate", "m encryption rotate", &rotate_to_it] {
+    for command in ["m encryption rotate", &rotate_to_it] {
         expect(&cluster, command, 0, &format!("node 2 has all its files under the key {id}"));
     }
-    // A rotation that misses node 2 must fail even though the keys of the previous rotation are still there.
+    // A rotation that misses all nodes, or node 2, must fail even though the keys of the previous rotation are still there.
     keys.add_key();
+    expect(&cluster, "m encryption rotate", 5, "node 1 found no new key");
     copy_to(1, &keys.read());
     expect(&cluster, "m encryption rotate", 5, "node 2 found no new key");
 }

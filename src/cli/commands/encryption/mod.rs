@@ -30,7 +30,7 @@ pub(crate) enum Command {
     },
     /// Make each node reload its keys, and rewrite data that is unencrypted or uses an old key
     #[command(after_help = "The nodes do this one after the other, and serve meanwhile. If \
-                            the command is interrupted, run it again. Once it has succeeded, these nodes need only the key that it \
+                            the command is interrupted, run it again with --key-id. Once it has succeeded, these nodes need only the key that it \
                             names. It exits with 5 if the new key has not reached a node.\n\nExamples:\n  \
                             meshstore encryption rotate --key-id 5c1e9b0d7a3f2e48\n  meshstore encryption rotate --node 2")]
     Rotate {
@@ -71,8 +71,8 @@ struct Rotated {
 }
 
 impl Rotated {
-    /// Whether a node that had nothing to do seems to lack the new key. This is a heuristic: the node may instead have
-    /// finished in an earlier run, and only the id of the new key can tell the two cases apart.
+    /// Whether a node that had nothing to do may lack the new key. It may instead have finished in an earlier run, but only
+    /// another node that has just moved to the same key, or the id of the new key, can show that.
     fn lacks_new_key(&self, all: &[Self]) -> bool {
         let key = &self.status.key_id;
         if self.has_changed || key.is_empty() {
@@ -81,7 +81,7 @@ impl Rotated {
         let is_old_elsewhere =
             all.iter().any(|other| other.status.key_id.is_empty() || other.old_key_ids.contains(key));
         let is_new_elsewhere = all.iter().any(|other| other.has_changed && other.status.key_id == *key);
-        is_old_elsewhere || (self.old_key_ids.is_empty() && !is_new_elsewhere)
+        is_old_elsewhere || !is_new_elsewhere
     }
 }
 

@@ -172,6 +172,19 @@ async fn a_rotation_fails_until_the_new_key_is_the_first_on_every_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn appended_entries_survive_a_rotation() {
+    let keys = KeyFile::generate();
+    let mut cluster = start(1, Settings::default(), Some(&keys)).await;
+    succeed(&cluster, r#"m log append '"before the rotation"'"#);
+    succeed(&cluster, &format!("m encryption rotate --key-id {}", keys.add_key()));
+    expect(&cluster, "m log list --all", 0, "before the rotation");
+    cluster.kill_all();
+    keys.drop_old_keys();
+    cluster.start_all().await;
+    expect(&cluster, "m log list --appended", 0, "before the rotation");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_command_that_creates_a_key_each_time_is_refused() {
     let mut cluster = Cluster::new(1, Settings::default());
     configure(&cluster, Some(&format!("key_command = [{:?}, 'encryption', 'new-key', '-']", cluster.nodes[0].binary)));

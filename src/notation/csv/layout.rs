@@ -92,6 +92,7 @@ pub(super) fn header<'t>(
     let separator_lines = usize::from(declared_separator(text).is_some());
     let rows: Vec<Record> = records.skip(separator_lines).take(SAMPLE_ROWS).collect::<Result<_, _>>()?;
     let titles = if is_series(&rows) { 0 } else { count_title_rows(&rows) };
+    let rival = rows.split_at_checked(titles).and_then(|(above, table)| possible_header(above, table));
     let header = rows.into_iter().nth(titles).ok_or("is empty")?;
     let line = header.line;
     if let Some(number) = header.filled().find(|cell| numbers::looks_numeric(cell)) {
@@ -99,6 +100,12 @@ pub(super) fn header<'t>(
             "line {line} has the number {}, so it may not be the header: add a row with the names of the columns, or \
              name its line with {option}",
             display_text(number)
+        ));
+    }
+    if let Some(rival) = rival {
+        return Err(format!(
+            "line {rival} may be a title, or a header with fewer names than line {line} has cells: set {option} to {line} \
+             or to {rival}"
         ));
     }
     if titles > 0 {
@@ -125,4 +132,47 @@ fn count_title_rows(rows: &[Record]) -> usize {
         Some([.., above, header]) if header.line > above.end.line && width(above) <= 2 => narrower,
         _ => rows.iter().take_while(|row| width(row) * 2 <= widest).count(),
     }
+}
+
+/// The line of a narrow row `above` the table that may be its header, so that the first row of `table` would be data.
+fn possible_header(above: &[Record], table: &[Record]) -> Option<u64> {
+    let (header, data) = table.split_first()?;
+    // In a double-spaced file, an empty line sets nothing apart.
+    let is_double_spaced = data.first().is_some_and(|first| first.line > header.end.line);
+    let mut rival = None;
+    let mut line_below = header.line;
+    for row in above.iter().rev() {
+        if line_below > row.end.line && !is_double_spaced {
+            break;
+        }
+        if !is_title(row, header, data) {
+            rival = Some(row.line);
+        }
+        line_below = row.line;
+    }
+    rival
+}
+
+/// Whether a narrow row directly above the supposed `header` is evidently not the header itself.
+fn is_title(row: &Record, header: &Record, data: &[Record]) -> bool {
+    let is_comment = row.filled().next().is_some_and(|first| first.starts_with("# "));
+    let has_one_text = row.filled().count() == 1;
+    // A spreadsheet pads a title to the width of the table. But one name out of two is as likely a header with a gap.
+    let indent = |row: &Record| row.cells.iter().take_while(|cell| cell.is_empty()).count();
+    let is_padded = row.cells.len() == header.cells.len() && indent(row) == indent(header);
+    let is_spreadsheet_title = has_one_text && is_padded && header.filled().count() > 2;
+    // A text above a column of numbers is its name, unless the row has a name for it, too.
+    let header_names_numbers = (0..header.cells.len()).any(|index| {
+        let mut column = data.iter().filter_map(|below| filled_cell(below, index)).peekable();
+        filled_cell(header, index).is_some()
+            && (has_one_text || filled_cell(row, index).is_none())
+            && column.peek().is_some()
+            && column.all(|cell| numbers::looks_numeric(cell) || numbers::looks_like_amount(cell))
+    });
+    is_comment || is_spreadsheet_title || header_names_numbers
+}
+
+fn filled_cell<'r>(row: &'r Record, index: usize) -> Option<&'r str> {
+    let cell: &str = row.cells.get(index)?;
+    (!cell.is_empty()).then_some(cell)
 }

@@ -24,11 +24,17 @@ pub(super) fn refuse<'t, I: Iterator<Item = Record<'t>>>(
     names: OptionNames,
 ) -> Result<(), String> {
     let mut totals = Vec::new();
-    let mut below_first = rows().skip(1).peekable();
-    while let Some(row) = below_first.next() {
-        let is_total = match below_first.peek() {
-            Some(_) => has_label(&row) && has_amounts(&row, 0),
-            None => has_label(&row) || has_amounts(&row, 1) && adds_up(&row, &rows),
+    let mut remaining = rows().enumerate().peekable();
+    while let Some((index, row)) = remaining.next() {
+        let is_labelled = || has_label(&row) && has_amounts(&row, 0);
+        let is_sum = || has_amounts(&row, 1) && adds_up(&row, &rows);
+        let is_first = index == 0;
+        let is_last = remaining.peek().is_none();
+        let is_total = match (is_first, is_last) {
+            (true, true) => false,
+            (true, false) => is_labelled() || is_sum(),
+            (false, false) => is_labelled(),
+            (false, true) => has_label(&row) || is_sum(),
         };
         if is_total && totals.len() < LISTED_LINES {
             totals.push(row);
@@ -60,16 +66,16 @@ fn has_amounts(row: &Record, max_texts: usize) -> bool {
     row.filled().any(is_amount) && row.filled().skip(1).filter(|cell| !is_amount(cell)).count() <= max_texts
 }
 
-/// Whether each number of the `last` row is the sum of its column, or a large one is: others may be averages.
-fn adds_up<'t, I: Iterator<Item = Record<'t>>>(last: &Record, rows: &impl Fn() -> I) -> bool {
+/// Whether each number of the row `total` is the sum of the rest of its column, or a large one is: others may be averages.
+fn adds_up<'t, I: Iterator<Item = Record<'t>>>(total: &Record, rows: &impl Fn() -> I) -> bool {
     // Data rarely leaves the first column empty.
-    let min_addends = if last.cells.first().is_some_and(|first| first.is_empty()) { 2 } else { CONVINCING_ADDENDS };
+    let min_addends = if total.cells.first().is_some_and(|first| first.is_empty()) { 2 } else { CONVINCING_ADDENDS };
     [DecimalMark::Point, DecimalMark::Comma].into_iter().any(|mark| {
         let amount = |row: &Record, index: usize| numbers::parse(row.cells.get(index)?, mark)?.parse::<f64>().ok();
-        let mut sums: Vec<Sum> = (0..last.cells.len())
-            .filter_map(|index| Some(Sum { index, stated: amount(last, index)?, actual: 0.0, addends: 0 }))
+        let mut sums: Vec<Sum> = (0..total.cells.len())
+            .filter_map(|index| Some(Sum { index, stated: amount(total, index)?, actual: 0.0, addends: 0 }))
             .collect();
-        for row in rows().take_while(|row| row.line < last.line) {
+        for row in rows().filter(|row| row.line != total.line) {
             for sum in &mut sums {
                 if let Some(addend) = amount(&row, sum.index).filter(|addend| *addend != 0.0) {
                     sum.actual += addend;

@@ -161,6 +161,8 @@ pub(super) struct Column {
     first_with_comma: Option<Example>,
     /// Whether each number may also be a list of whole numbers, and the user has not named the decimal mark.
     fits_lists: bool,
+    /// Whether a number has more than three characters and no comma, like `8080`.
+    has_ungrouped_number: bool,
 }
 
 impl Column {
@@ -198,6 +200,7 @@ impl Column {
             first_python_literal: None,
             first_with_comma: None,
             fits_lists: options.decimal.is_none(),
+            has_ungrouped_number: false,
         }
     }
 
@@ -252,6 +255,8 @@ impl Column {
             self.fits_lists &= numbers::may_be_list(text);
             if text.contains(',') {
                 self.first_with_comma.get_or_insert_with(example);
+            } else if text.len() > 3 {
+                self.has_ungrouped_number = true;
             }
             if self.first_doubtful_number.is_none() && numbers::has_doubtful_exponent(text) {
                 self.first_doubtful_number = Some(example());
@@ -285,7 +290,7 @@ impl Column {
         let dates = unanimous(columns.iter().filter_map(|column| column.dates.proven));
         for column in columns {
             column.decide_decimal_mark(decimal, usual_mark)?;
-            notes.extend(column.note_list_as_thousands());
+            notes.extend(column.check_thousands()?);
             column.dates.proven = column.dates.proven.or(dates);
             if let Evidence { proven: None, ambiguous: Some(Example { line, text }) } = &column.dates {
                 let option = column.names.dates;
@@ -448,11 +453,16 @@ impl Column {
         Err(self.describe(*line, text, &reason))
     }
 
-    /// Returns a note if `80,443` is read as 80443.
-    fn note_list_as_thousands(&self) -> Option<String> {
-        let example = self.possible_list().filter(|_| self.decimal.proven == Some(DecimalMark::Point))?;
-        let number = numbers::parse(&example.text, DecimalMark::Point)?;
-        Some(self.note_type(example, &format!("is read as {number}")))
+    /// Returns a note if `80,443` is read as 80443, which is how spreadsheets write that number.
+    /// Errors: the column also has a number like `8080`. A spreadsheet would have grouped both, so these may be lists.
+    fn check_thousands(&self) -> Result<Option<String>, String> {
+        let has_decimal_point = self.decimal.proven == Some(DecimalMark::Point);
+        let Some(example) = self.possible_list().filter(|_| has_decimal_point) else { return Ok(None) };
+        if self.has_ungrouped_number {
+            return Err(self.ask_for_type(example, "may be a list, since other numbers have no thousands separator"));
+        }
+        let number = numbers::parse(&example.text, DecimalMark::Point);
+        Ok(number.map(|number| self.note_type(example, &format!("is read as {number}"))))
     }
 
     fn note_type(&self, Example { line, text }: &Example, reason: &str) -> String {

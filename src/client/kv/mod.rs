@@ -100,7 +100,10 @@ impl Kv {
         Ok(self.client().execute(request).await?.into())
     }
 
-    /// Creates or overwrites a value, which is serialized as JSON. Errors: as for [`set`](Self::set).
+    /// Creates or overwrites a whole value, which is serialized as JSON. To keep the stored fields that a type lacks, use
+    /// [`Typed`](crate::storage::Typed).
+    ///
+    /// Errors: as for [`set`](Self::set).
     pub async fn set_json(&self, key: &str, value: &(impl Serialize + ?Sized)) -> Result<Saved> {
         let value = self.client().begin_write("serializing its argument").finish(Value::json(value))?;
         self.set(Set::new(key, value)).await

@@ -1,7 +1,9 @@
-import { InvalidArgument, NoLongerCovered, open, Refused } from 'meshstore';
-import { expect, test } from 'vitest';
+import { setTimeout as sleep } from 'node:timers/promises';
 
-import { onBackends, take } from './support/backends.js';
+import { InvalidArgument, NoLongerCovered, open, Refused } from 'meshstore';
+import { expect, onTestFinished, test, vi } from 'vitest';
+
+import { onBackends, openForTest, take } from './support/backends.js';
 
 onBackends((store, backend) => {
   test('a watch shows the changes of its keys, and nothing of refused writes', async () => {
@@ -69,6 +71,19 @@ onBackends((store, backend) => {
     expect(await keys.get('pod')).toBe(1);
   });
 
+  test('a watch shows the expiry of values that were written before and after its start', async () => {
+    const sessions = store().namespace('sessions');
+    await sessions.set('s*old', 1, { ttlMs: 2_000 });
+    const watch = sessions.watch({ prefix: 's*', current: true });
+    await watch.started;
+    await sessions.set('s*kept', 2, { ttlMs: 1_000 });
+    await sessions.set('s*kept', 3);
+    await sessions.set('s*new', 4, { ttlMs: 2_000 });
+    const changes = await take(watch, 6);
+    const deleted = changes.filter(({ type }) => type === 'delete').map(({ key, previous }) => [key, previous]);
+    expect(Object.fromEntries(deleted)).toEqual({ 's*old': 1, 's*new': 4 });
+  });
+
   test('only a cluster begins after a revision', async () => {
     const log = store().namespace('log');
     const { revision } = await log.set('k', 1);
@@ -93,6 +108,25 @@ onBackends((store, backend) => {
       expect(await loops[n]).toEqual([]);
     }
   });
+});
+
+test('a local watch shows an expiry once, also if a write comes before its timer', async () => {
+  const values = (await openForTest({ backend: 'memory' })).namespace();
+  const watch = values.watch({ key: 'k' });
+  await watch.started;
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
+  onTestFinished(() => vi.useRealTimers());
+  await values.set('k', 1, { ttlMs: 1_000 });
+  while ((await values.tryGet('k')) === 1) await sleep(20);
+  await values.set('k', 2);
+  vi.runOnlyPendingTimers();
+  await values.set('k', 3);
+  expect((await take(watch, 4)).map(({ type, value, previous }) => [type, value, previous])).toEqual([
+    ['set', 1, undefined],
+    ['delete', undefined, 1],
+    ['set', 2, undefined],
+    ['set', 3, 2],
+  ]);
 });
 
 test('a local watch that is not read ends with an error, after what it has kept', { tags: 'second-tier' }, async () => {

@@ -3,6 +3,7 @@
 // Such a store has a single handle, so all its writes pass through here. While a watch is open, writes are serialised,
 // and the watched keys that a write touches are read before and after it. So a watch sees each change once and in
 // order, and never sees a rejected write. Without a watch, writes run concurrently as usual.
+// When a watched value is due to expire, its key is read in the same way.
 
 import {
   create,
@@ -27,6 +28,8 @@ const { method: calls } = v1.Storage;
 
 /** How long the write targets of an abandoned transaction are kept. The store aborts it in half this time. */
 const TRANSACTION_RETENTION_MS = 600_000;
+/** How many expiries are looked up at once. Writes take their turns in between. */
+const EXPIRIES_PER_TURN = 100;
 
 export class Observed implements Backend {
   readonly name: string;
@@ -75,13 +78,15 @@ export class Observed implements Backend {
       throw refused(`the backend ${this.name} keeps no past changes: watch with current instead of after`);
     }
     if (signal.aborted) return;
-    const observer = new Observer(request.what.value, signal);
+    const observer: Observer = new Observer(request.what.value, signal, () => this.#observeExpiries(observer));
     this.#observers.add(observer);
     signal.addEventListener('abort', () => this.#observers.delete(observer));
     await this.#serialize(async () => {
       await Promise.allSettled(this.#unobserved);
       // This read also checks the name of the namespace.
       await this.#callStore(calls.count, { namespace: observer.namespace });
+      // This comes first, so that no value of the content expires unnoticed.
+      await this.#trackExpiries(observer);
       const content = request.start.case === 'current' ? await this.#content(observer) : [];
       observer.start(await this.#revision(), content);
     });
@@ -108,15 +113,44 @@ export class Observed implements Backend {
     const before = await Promise.all(distinct.map((one) => this.#read(one)));
     const response = await call();
     try {
-      const now = await Promise.all(distinct.map((one) => this.#read(one)));
+      const now = await Promise.all(distinct.map((one) => this.#readWithTtl(one)));
       const revision = await this.#revision();
-      const changes = distinct.map((one, index) => ({ ...one, before: before[index], now: now[index] }));
+      const changes = distinct.map((one, index) => ({ ...one, before: before[index], ...now[index] }));
       for (const observer of observers) observer.notify(revision, changes);
     } catch (error) {
       // The write was applied, so its caller gets the response. The watches would miss it, so they end.
       for (const observer of observers) observer.fail(error);
     }
     return response;
+  }
+
+  /** Starts the timers of the selected values that already have a time to live. */
+  async #trackExpiries(observer: Observer): Promise<void> {
+    const { namespace, pattern } = observer;
+    const read = async (part: PageRequest): Promise<Page<string>> => {
+      const response = await this.#callStore(calls.list, { namespace, pattern, ...part });
+      return page(response.keys, response);
+    };
+    const track = async ({ key, remainingMs }: v1.ValueTimeToLive): Promise<void> => {
+      const entry = await this.#read({ namespace, key });
+      if (entry) observer.expiries.track(entry, remainingMs);
+    };
+    for await (const keys of pages(read, { pageLimit: this.pageLimit })) {
+      if (keys.length === 0) continue;
+      const { values } = await this.#callStore(calls.getTimeToLive, { namespace, keys });
+      await Promise.all(values.filter(({ remainingMs }) => remainingMs > 0n).map(track));
+    }
+  }
+
+  /** Observes the keys that are due around an empty write, which reports those that are gone. */
+  #observeExpiries(observer: Observer): void {
+    const observe = (): Promise<void> => {
+      const targets = observer.expiries
+        .takeDue(EXPIRIES_PER_TURN)
+        .map((key) => ({ namespace: observer.namespace, key }));
+      return this.#observe(() => Promise.resolve(), targets);
+    };
+    this.#serialize(observe).catch((error: unknown) => observer.fail(error));
   }
 
   #serialize<R>(work: () => Promise<R>): Promise<R> {
@@ -149,6 +183,14 @@ export class Observed implements Backend {
       if (error instanceof NotFound || error instanceof InvalidArgument) return undefined;
       throw error;
     }
+  }
+
+  async #readWithTtl(target: WriteTarget): Promise<{ now?: v1.StorageEntry; remainingMs?: bigint }> {
+    const now = await this.#read(target);
+    if (!now) return {};
+    const { values } = await this.#callStore(calls.getTimeToLive, { namespace: target.namespace, keys: [now.key] });
+    // A value that has expired between the two reads is due at once.
+    return { now, remainingMs: values[0]?.remainingMs ?? 1n };
   }
 
   async #content(observer: Observer): Promise<v1.StorageEntry[]> {

@@ -11,6 +11,7 @@ import {
   type WatchResponse,
   type WatchValues,
 } from '../generated/meshstore/v1/watch_pb.js';
+import { Expiries } from './expiries.js';
 import { ETCD_NAMESPACE } from './layered/table.js';
 
 /** The maximum number of undelivered writes before the watch fails. */
@@ -22,22 +23,35 @@ export interface WriteTarget {
   key?: string;
 }
 
-type AppliedWrite = WriteTarget & { before?: StorageEntry; now?: StorageEntry };
+/** `remainingMs` is the time to live of `now`; 0 if it has none. */
+type AppliedWrite = WriteTarget & { before?: StorageEntry; now?: StorageEntry; remainingMs?: bigint };
 type WireChange = MessageInitShape<typeof WatchChangeSchema>;
 
 export class Observer {
   readonly namespace: string;
+  readonly expiries: Expiries;
   readonly #keys: WatchValues['keys'];
   readonly #signal: AbortSignal;
   readonly #waiting: WatchResponse[] = [];
   #state: 'starting' | 'running' | { error: unknown } = 'starting';
   #wake: (() => void) | undefined;
 
-  constructor({ namespace, keys }: WatchValues, signal: AbortSignal) {
+  constructor({ namespace, keys }: WatchValues, signal: AbortSignal, onDue: () => void) {
     this.namespace = namespace;
+    this.expiries = new Expiries(onDue);
     this.#keys = keys;
     this.#signal = signal;
-    signal.addEventListener('abort', () => this.#wake?.());
+    signal.addEventListener('abort', () => {
+      this.expiries.stop();
+      this.#wake?.();
+    });
+  }
+
+  /** The selected keys, as the pattern of a list. */
+  get pattern(): string {
+    const keys = this.#keys?.keys;
+    const literal = (keys?.value ?? '').replace(/[\\*]/g, '\\$&');
+    return keys?.case === 'key' ? literal : `${literal}*`;
   }
 
   selects(key: string): boolean {
@@ -59,7 +73,7 @@ export class Observer {
   }
 
   notify(revision: bigint, writes: AppliedWrite[]): void {
-    const changes = writes.filter((write) => this.covers(write)).flatMap(changeOf);
+    const changes = writes.filter((write) => this.covers(write)).flatMap((write) => this.#follow(write));
     if (changes.length === 0) return;
     if (this.#waiting.length < MAX_BACKLOG) return this.#push({ case: 'changes', value: { revision, changes } });
     this.fail(
@@ -70,6 +84,7 @@ export class Observer {
   /** Ends the watch with an error, after the queued messages are delivered. */
   fail(error: unknown): void {
     this.#state = { error };
+    this.expiries.stop();
     this.#wake?.();
   }
 
@@ -80,6 +95,19 @@ export class Observer {
       else if (typeof this.#state === 'object') throw this.#state.error;
       else await new Promise<void>((resolve) => (this.#wake = resolve));
     }
+  }
+
+  /** Updates the timers after a write. Returns its changes, after the expiry of the previous value if that came first. */
+  #follow(write: AppliedWrite): WireChange[] {
+    const { namespace, key, before, now, remainingMs = 0n } = write;
+    if (key === undefined) {
+      this.expiries.clear();
+      return changeOf(write);
+    }
+    const tracked = this.expiries.forget(key);
+    if (now) this.expiries.track(now, remainingMs);
+    const expiry = before ? [] : changeOf({ namespace, key, before: tracked });
+    return [...expiry, ...changeOf(write)];
   }
 
   #push(message: MessageInitShape<typeof WatchResponseSchema>['told']): void {

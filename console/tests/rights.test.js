@@ -61,14 +61,23 @@ test('a user with one mailbox finds it with its rates, and sees no totals of oth
 });
 
 test('a user with one service finds its collections and their queries, and no others', async () => {
-  for (const name of ['hr.salaries', 'shop.orders']) await as('admin', 'broker', 'declare', name);
+  const collections = ['hr.salaries', 'shop.orders'];
+  for (const name of collections) {
+    await as('admin', 'broker', 'declare', name);
+    await as('admin', 'doc', 'insert', name, '{"amount": 1}');
+    await as('admin', 'doc', 'find', name, '{"amount": 1}');
+  }
+  const queried = async (page) => new Set(await rows(page, 'Queries').getByRole('link').allTextContents());
+  const admin = await visit('admin', 'data/queries');
+  await eventually(() => queried(admin)).toEqual(new Set(collections));
   await grant('bob', 'write', 'collection:shop.*');
   const page = await visit('bob', 'data');
   await eventually(() => column(page, 'Collections', 1)).toEqual(['shop.orders']);
   await grant('bob', 'admin', 'collection:shop.*');
   await page.getByRole('link', { name: 'Slow queries' }).click();
+  await eventually(() => queried(page)).toEqual(new Set(['shop.orders']));
   await expectSound(page);
-  expect(await page.getByRole('main').textContent()).not.toContain('Not permitted');
+  expect(await page.getByRole('main').textContent()).not.toMatch(/Not permitted|salaries/);
   await page.getByRole('link', { name: 'Sizes and growth' }).click();
   await page.getByRole('link', { name: 'shop.orders' }).first().waitFor();
   expect(await page.getByRole('main').textContent()).not.toContain('salaries');

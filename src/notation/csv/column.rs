@@ -407,9 +407,10 @@ impl Column {
         }
     }
 
-    /// The first cell with a comma, if all numbers of the column could also be lists.
+    /// The first cell with a comma, if all numbers of the column could also be lists. An export would have marked those as text.
     fn possible_list(&self) -> Option<&Example> {
-        self.first_with_comma.as_ref().filter(|_| self.kind == Type::Any && self.stored.is_none() && self.fits_lists)
+        let is_untyped = self.kind == Type::Any && self.stored.is_none() && !self.has_marks;
+        self.first_with_comma.as_ref().filter(|_| is_untyped && self.fits_lists)
     }
 
     /// The decimal mark that the columns agree on. Unless the separator suggests decimal commas, possible lists like `22,80` are weak

@@ -13,7 +13,10 @@ use std::{
 
 use age::{DecryptError, Decryptor, Encryptor, IdentityFile, pq, stream, x25519};
 use bytes::Bytes;
-use meshstore_api::error::{Fault, is_corruption};
+use meshstore_api::{
+    error::{Fault, is_corruption},
+    model::settings_file,
+};
 use meshstore_platform::{
     Disk,
     disk::{File, OpenMode},
@@ -129,18 +132,15 @@ fn encryption_fault(error: &io::Error) -> Fault {
 /// Private keys, which open what was encrypted for any of them.
 pub struct Key(Vec<Box<dyn age::Identity + Send + Sync>>);
 
-/// Maximum bytes of a file with private keys.
-const KEYS_BYTES: usize = 1 << 20;
-
 impl Key {
     /// Reads the private keys in a file. Errors: it cannot be read, or there are none in it.
     pub fn read(disk: &Arc<dyn Disk>, path: &Path) -> Result<Self, Fault> {
         let failed = |error| Fault::io("reading", path, &error);
         let file = disk.open(path, OpenMode::Read).map_err(failed)?;
         let length = usize::try_from(file.len().map_err(failed)?).unwrap_or(usize::MAX);
-        let mut text = vec![0; length.min(KEYS_BYTES)];
-        file.read_at(&mut text, 0).map_err(failed)?;
-        Self::parse(&text, path)
+        let mut head = vec![0; length.min(settings_file::MAX_BYTES + 1)];
+        file.read_at(&mut head, 0).map_err(failed)?;
+        Self::parse(&settings_file::read(head.as_slice()).map_err(failed)?, path)
     }
 
     /// Reads the text of a file as `age-keygen` writes it. `path` is for messages.

@@ -49,6 +49,7 @@ use serde_json::{Map, Value};
 use super::{
     access::{Actor, requests},
     collection::{CollectionBatch, Declared, OtherIndexes, check_name_part},
+    migration::object_filters::compares_objects,
 };
 use crate::{Write, yaml};
 
@@ -399,7 +400,14 @@ fn read_collection(problems: &mut Problems, location: &str, item: &Value) -> Opt
 fn read_schema(problems: &mut Problems, location: &str, item: Option<&Value>) -> Option<String> {
     match item? {
         Value::Null => Some(String::new()),
-        item => problems.object(location, Some(item)).map(|schema| Value::from(schema.clone()).to_string()),
+        item => {
+            let checks = item.get("checks").and_then(Value::as_array).into_iter().flatten();
+            if checks.filter_map(|check| check.get("filter")).any(compares_objects) {
+                let rule = "must not compare whole objects, whose order of fields a manifest does not keep: compare each field";
+                problems.add(&child_location(location, "checks"), rule);
+            }
+            problems.object(location, Some(item)).map(|schema| Value::from(schema.clone()).to_string())
+        }
     }
 }
 
@@ -621,6 +629,13 @@ spec:
         ] {
             assert_eq!(is_version(version), is_valid, "{version}");
         }
+    }
+
+    #[test]
+    fn a_check_that_compares_a_whole_object_is_refused() {
+        let rules = "schema: {checks: [{filter: {size: {width: 2, height: 1}}}]}";
+        let text = LIBRARY.replace("      - name: fines\n", &format!("      - name: fines\n        {rules}\n"));
+        assert!(invalid(&text, true).contains("checks"));
     }
 
     #[test]

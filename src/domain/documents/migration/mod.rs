@@ -20,7 +20,7 @@ mod erase;
 mod field_exists;
 mod job;
 pub mod losses;
-mod object_filters;
+pub(super) mod object_filters;
 mod plan;
 mod removed_rules;
 

@@ -106,7 +106,7 @@ fn broken_rule(operator: &str, operand: &Value) -> Option<&'static str> {
 }
 
 /// Whether a filter, or the operators for one field, compare with a value in which the order of fields matters.
-fn compares_objects(filter: &Value) -> bool {
+pub(crate) fn compares_objects(filter: &Value) -> bool {
     let has_operators =
         |value: &Value| value.as_object().is_some_and(|all| all.keys().any(|name| name.starts_with('$')));
     let is_compared = |value: &Value| if has_operators(value) { compares_objects(value) } else { has_order(value) };

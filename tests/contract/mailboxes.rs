@@ -104,13 +104,13 @@ async fn a_replaced_engine_is_fenced_and_its_successor_gets_its_messages() {
     let nodes = Nodes::start_with_tls(1, "memory").await;
     let admin = nodes.client().connect().await.unwrap();
     let change = NodeChange { ip_address: Some("192.0.2.1".into()), ..NodeChange::default() };
-    let spec = |nodes| Spec {
+    let spec = |node: &str| Spec {
         mesh: "m".into(),
         mesh_change: MeshChange { join: Some(JoinPolicy::Closed), ..MeshChange::default() },
-        nodes,
+        nodes: vec![NodeSpec { name: node.into(), region: None, change: change.clone() }],
         ..Spec::default()
     };
-    admin.topology().apply(spec(vec![NodeSpec { name: "de".into(), region: None, change }]), None).await.unwrap();
+    admin.topology().apply(spec("de"), None).await.unwrap();
     for rule in ["write lease", "read topology", "write node-state:de", "write messages:de"] {
         admin.policy().add_grant("service/billing", rule.parse().unwrap(), "a test", None).await.unwrap();
     }
@@ -130,7 +130,7 @@ async fn a_replaced_engine_is_fenced_and_its_successor_gets_its_messages() {
     again.forward("pt", "work").await.unwrap();
     assert_eq!(admin.mailbox("pt").status().await.unwrap().ready, 1);
 
-    let evict = async { admin.topology().apply(spec(vec![]), None).await.unwrap() };
+    let evict = async { admin.topology().apply(spec("spare"), None).await.unwrap() };
     assert!(tokio::join!(second.receive(), evict).0.unwrap().is_none());
 }
 

@@ -97,7 +97,7 @@ async fn mail_for_a_node_does_not_reach_its_namesake_after_a_change() {
         assert!(drain(&client.mailbox("gateway")).await.is_empty());
 
         // The name is free again, so the mesh's next node of that name has it as its address.
-        apply(&client, "production", &[]).await;
+        apply(&client, "production", &["spare"]).await;
         apply(&client, "qa", &["gateway", "probe"]).await;
         probe.send("gateway", "for the successor").await.unwrap();
         assert_eq!(drain(&client.mailbox("gateway")).await, ["for the successor"]);
@@ -172,12 +172,12 @@ async fn the_mail_of_a_removed_node_reaches_no_other_and_returns_with_a_rollback
         let with_node = apply(&client, "m", &["a"]).await;
         let a = client.mailbox("a");
         a.send("a", "for the first").await.unwrap();
-        apply(&client, "m", &[]).await;
+        apply(&client, "m", &["spare"]).await;
         client.topology().rollback(with_node).await.unwrap();
         assert_eq!(drain(&a).await, ["for the first"]);
 
         a.send("a", "left behind").await.unwrap();
-        apply(&client, "m", &[]).await;
+        apply(&client, "m", &["spare"]).await;
         apply(&client, "other", &["a"]).await;
         a.send("a", "for the second").await.unwrap();
         assert_eq!(drain(&a).await, ["for the second"]);

@@ -129,7 +129,7 @@ fn invalid_input_is_refused_and_changes_nothing() {
     shell.run("echo mine > dev.json", 0);
     for (line, reason) in [
         ("kill 1,4", r#""4" names no node"#),
-        ("kill ''", "names no node"),
+        ("kill ''", "must not be empty"),
         ("resume leader", "not paused"),
         ("--data .", "dev.json is not a file of"),
         ("pause clients", "only a partition"),

@@ -266,12 +266,12 @@ async fn a_whole_mesh_is_applied_as_one_change(client: &Client) {
     assert!(history(&topology, before).await.is_empty(), "a plan changes nothing");
     let applied = topology.apply(ring(&mesh, &members), None).await.unwrap();
     // With `keeping`, nodes and routes that the specification omits are kept.
-    let nothing = Spec { mesh: mesh.clone(), ..Spec::default() };
+    let one_node = Spec { mesh: mesh.clone(), nodes: ring(&mesh, &members).nodes[..1].to_vec(), ..Spec::default() };
     let gone = async |nodes, routes| {
         let keeping = topology.clone().keeping(KeepExisting { nodes, routes });
-        keeping.plan(nothing.clone(), None).await.unwrap().len()
+        keeping.plan(one_node.clone(), None).await.unwrap().len()
     };
-    assert_eq!([gone(true, true).await, gone(true, false).await, gone(false, true).await], [0, 12, 24]);
+    assert_eq!([gone(true, true).await, gone(true, false).await, gone(false, true).await], [0, 12, 23]);
     assert_eq!(applied.edits.len(), plan.len());
     let first = shown(&topology, &mesh).await;
     assert_eq!((first.nodes.len(), first.routes.len(), first.regions.len()), (12, 12, 1));
@@ -418,16 +418,16 @@ async fn a_large_change_awaits_confirmation_only_if_it_can_be_rolled_back(client
     topology.apply(half.clone(), None).await.unwrap();
     let nodes = half.nodes.iter().cloned().chain(long(spec_of(400), &"y".repeat(4_000)).nodes).collect();
     topology.apply(Spec { nodes, ..half.clone() }, None).await.unwrap();
-    let none = Spec { nodes: vec![], ..half };
-    let reason = refusal(topology.apply_to_confirm(none.clone(), None, time).await);
+    let one = Spec { nodes: half.nodes[..1].to_vec(), ..half };
+    let reason = refusal(topology.apply_to_confirm(one.clone(), None, time).await);
     assert!(reason.contains("could not be rolled back at once") && reason.contains("bytes"), "{reason}");
-    topology.apply(none, None).await.unwrap();
+    topology.apply(one, None).await.unwrap();
     // A mesh that is too large to be deleted at once must be deleted in parts.
     topology.apply(spec_of(2_001), None).await.unwrap();
     let id = topology.mesh_by_name(&mesh).await.unwrap().value.id;
     let reason = refusal(topology.delete_mesh(&id).await);
     assert!(reason.contains("deletes too much at once"), "{reason}");
-    topology.apply(spec_of(0), None).await.expect_err("the same");
+    topology.apply(spec_of(1), None).await.expect_err("the same");
     let some = shown(&topology, &mesh).await.nodes;
     for gone in &some[..4] {
         topology.leave_mesh(&id, &gone.id).await.unwrap();

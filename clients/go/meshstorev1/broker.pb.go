@@ -2124,7 +2124,7 @@ type FindRequest struct {
 	// Also returns the query plan.
 	Explain bool `protobuf:"varint,10,opt,name=explain,proto3" json:"explain,omitempty"`
 	// Up to 8 relations to follow: a field that references documents, or `COLLECTION.FIELD` for the documents that reference each
-	// result through that field (at most 100 per result). The related documents are returned in the member `_related`.
+	// result through that field. The related documents are returned in the member `_related`.
 	Related []string `protobuf:"bytes,11,rep,name=related,proto3" json:"related,omitempty"`
 }
 

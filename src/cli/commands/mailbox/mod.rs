@@ -146,9 +146,7 @@ impl Command {
             Self::Unsubscribe { mailbox, subject } => {
                 session.out.written(session.writer()?.mailbox(mailbox).unsubscribe(subject).await?)
             }
-            Self::Subscriptions { mailbox, paging } => {
-                subscriptions::list(session, mailbox.unwrap_or_default(), &paging).await
-            }
+            Self::Subscriptions { mailbox, paging } => subscriptions::list(session, mailbox, &paging).await,
         }
     }
 }

@@ -30,10 +30,15 @@ impl Subscribe {
     }
 }
 
-/// Lists the subscriptions of a mailbox, or of all mailboxes if `name` is empty.
-pub(super) async fn list(session: &Session, name: String, paging: &Paging) -> Result<(), Failure> {
-    let mailbox = session.reader()?.mailbox(name);
+/// Lists the subscriptions of a mailbox, or of all mailboxes.
+pub(super) async fn list(session: &Session, name: Option<String>, paging: &Paging) -> Result<(), Failure> {
+    let client = session.reader()?;
     let columns = ["mailbox", "subject", "lease", "max pending"];
+    let Some(name) = name else {
+        let mailboxes = client.mailboxes();
+        return paging.print(&session.out, &columns, |page| mailboxes.subscriptions(page), object, row).await;
+    };
+    let mailbox = client.mailbox(name);
     paging.print(&session.out, &columns, |page| mailbox.subscriptions(page), object, row).await
 }
 

@@ -42,7 +42,7 @@ pub(crate) enum Command {
     Get {
         #[command(flatten)]
         log: StoredLog,
-        /// Index of the entry
+        /// Index of the entry; with --appended, its revision
         index: u64,
         /// Term of the entry; only with --group [default: the highest]
         #[arg(long, requires = "group")]
@@ -67,7 +67,7 @@ pub(crate) enum Command {
     Delete {
         #[command(flatten)]
         log: StoredLog,
-        /// First index to delete
+        /// First index to delete; with --appended, the revision that `log append` printed
         first: u64,
         /// Last index to delete, inclusive; at most 4,096 entries at once
         last: u64,
@@ -141,13 +141,19 @@ async fn append(
     match (group, term, index) {
         (None, ..) => {
             let appended = client.raft_log().append(&entry).await?;
+            // The append is the only read or write of this client, so this is the revision that it wrote.
+            let revision = client.last_seen_revision();
             let term = appended.position.term;
-            let index = appended.position.index;
+            let raft_index = appended.position.index;
             let ordinal = appended.ordinal;
-            let json = json!({ "term": term, "index": index, "ordinal": ordinal });
-            session
-                .out
-                .print(&json, || format!("appended at index {index}, term {term} (position {ordinal} in that entry)"))
+            // No field is called `index`: that name means the revision with `--appended`, and the Raft index without.
+            let json = json!({ "revision": revision, "raft_index": raft_index, "term": term, "ordinal": ordinal });
+            session.out.print(&json, || {
+                format!(
+                    "appended at revision {revision}: get, list and delete take this number with --appended\n\
+                     (in the Raft log: entry {raft_index} of term {term}, position {ordinal})"
+                )
+            })
         }
         (Some(group), Some(term), Some(index)) => {
             session.out.written(client.group_log(&group).append(term, index, &entry).await?)

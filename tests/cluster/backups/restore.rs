@@ -404,7 +404,7 @@ async fn appended_entries_survive_a_purge_and_a_restore() {
         listed["appended"].as_array().unwrap().iter().map(|item| item["entry"].to_string()).collect::<Vec<_>>()
     };
     command(&["log", "append", "1"]);
-    command(&["log", "append", "2"]);
+    let revision = command(&["log", "append", "2"])["revision"].to_string();
     command(&["erase", "--confirm", "--keep", "audit"]);
     assert_eq!(appended(), ["1", "2"]);
     command(&["backup", "create", text(&backup)]);
@@ -413,6 +413,8 @@ async fn appended_entries_survive_a_purge_and_a_restore() {
     json(&restore(&backup, &toml, "1", &data));
     serve(&mut cluster, 1, data).await;
     assert_eq!(appended(), ["1", "2"]);
+    command(&["log", "delete", "--appended", &revision, &revision]);
+    assert_eq!(appended(), ["1"], "the number that the append printed names its entry");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -97,7 +97,8 @@ fn an_insert_that_is_resumed_after_a_lost_response_stores_each_document_once() {
     assert!(count(&cluster, "{}") > confirmed, "the batch was stored: {error}");
 
     let other_file = lines.concat().replace('x', "y");
-    insert(&cluster, other_file, &["--lines", "--resume", position]).unwrap_err();
+    let refusal = insert(&cluster, other_file, &["--lines", "--resume", position]).unwrap_err();
+    assert!(refusal.contains("other documents") && !refusal.contains("repeat the command"), "{refusal}");
     insert(&cluster, lines.concat(), &["--lines", "--resume", position]).unwrap();
     assert_eq!(count(&cluster, "{}"), 2_500);
     assert_eq!(run(&cluster, &["doc", "distinct", "shop.items", "n"]).unwrap().lines().count(), 2_500);
@@ -114,6 +115,14 @@ fn an_insert_is_resumed_after_a_refused_document_was_corrected() {
     assert_eq!(resume_position(&error), "1000");
     insert(&cluster, file("{\"a\": 1}"), &["--lines", "--resume", "1000"]).unwrap();
     assert_eq!(count(&cluster, "{}"), 1_201);
+}
+
+#[test]
+fn a_position_beyond_the_input_is_not_suggested_again() {
+    let cluster = start();
+    let error = insert(&cluster, "item,stock\ntea,1\npot,2\n", &["--resume", "9999"]).unwrap_err();
+    assert!(error.contains("the input ends before") && !error.contains("--resume 9999"), "{error}");
+    assert_eq!(count(&cluster, "{}"), 0);
 }
 
 #[test]

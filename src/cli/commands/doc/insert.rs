@@ -87,7 +87,7 @@ impl Insert {
             sources.push(input.into_source(&mut types, &session.out).await?);
         }
         let checkpoint = self.resume.unwrap_or_default();
-        let input = Input { arguments: &self.documents, sources, file: 0, to_skip: checkpoint.done };
+        let mut input = Input { arguments: &self.documents, sources, file: 0, to_skip: checkpoint.done };
         if self.dry_run {
             return print_all(session, input);
         }
@@ -95,11 +95,13 @@ impl Insert {
         let mut report = Report::new(terminal::stdout(), session.out.json);
         let mut target =
             Target { bulk: BulkInsert::new(documents.clone(), self.each, checkpoint), documents, export_check };
-        let inserted = insert_all(&mut target, input, &mut report, &bar, IdNote::new(&session.out)).await;
+        let inserted = insert_all(&mut target, &mut input, &mut report, &bar, IdNote::new(&session.out)).await;
         bar.finish_and_clear();
         let reached = target.bulk.end().await;
         match inserted {
             Ok(()) => report.end(),
+            // The input does not reach the position, so the same position would fail again.
+            Err(failure) if input.to_skip > 0 => Err(failure),
             Err(failure) => Err(with_resume_hint(report.abort(failure, checkpoint.done), reached)),
         }
     }
@@ -141,6 +143,10 @@ fn with_resume_hint(failure: Failure, reached: Checkpoint) -> Failure {
     let until = done.saturating_add(reached.unconfirmed());
     match &failure {
         _ if until == 0 => failure,
+        // The position belongs to another insert, so it would be refused again.
+        Failure::Api(Error::InvalidArgument { field, .. })
+        | Failure::WithMessage { error: Error::InvalidArgument { field, .. }, .. }
+            if field == "position" => failure,
         Failure::Api(Error::SessionExpired { .. }) | Failure::WithMessage { error: Error::SessionExpired { .. }, .. } => {
             failure.after(&format!(
                 "documents {} to {until} were inserted together or not at all, so look for one of them: if it is there, continue \
@@ -279,7 +285,7 @@ impl Input<'_> {
         let batch = self.next()?;
         if self.to_skip > 0 {
             return Err(Failure::usage(
-                "the input ends before the position of --resume: pass the same input as before",
+                "the input ends before the position of --resume: pass the same input as before, and the position that its error named",
             ));
         }
         if batch.texts.is_empty() && !is_resumed { Err(nothing_to_insert()) } else { Ok(batch) }
@@ -322,7 +328,7 @@ struct Target {
 
 async fn insert_all<W: Write>(
     target: &mut Target,
-    mut input: Input<'_>,
+    input: &mut Input<'_>,
     report: &mut Report<W>,
     bar: &ProgressBar,
     mut id_note: IdNote<'_>,

@@ -207,7 +207,7 @@ async fn missing_documents_return_to_a_referenced_collection_with_their_owners()
     migrations.begin(NewMigration { version: 1, name: "seat".into(), after: 0, text: migration }, false).await.unwrap();
     assert_eq!(migrations.wait(1, |_| ()).await.unwrap().failed, "");
     let (code, _, error) = run(&restore);
-    assert!(code == 5 && error.contains("was migrated since the backup"), "{error}");
+    assert!(code == 5 && error.contains("is not at the same migration"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -231,9 +231,78 @@ async fn an_extract_restarts_the_ages_for_retention_only_on_request() {
         orders.clear_retention().await.unwrap();
         orders.set_retention(rule(field)).await.unwrap();
         let (code, _, error) = run(&[&extract[..], options].concat());
-        assert!(code == 5 && error.contains("--restart-ages"), "{error}");
+        assert!(code == 5 && error.contains("a whole period again"), "{error}");
     }
     assert!(broker.collection("before").show().await.is_err());
     assert_eq!(orders.count(&json!({})).await.unwrap(), 0);
-    assert_eq!(json(&[&extract[..], &["--missing", "--restart-ages"]].concat())["written"], 1);
+    assert_eq!(json(&[&extract[..], &["--missing", "--confirm"]].concat())["written"], 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_from_before_a_migration_needs_a_confirmation() {
+    let cluster = fixture::start(1, fixture::EAGER);
+    let client = cluster.client();
+    let home = tempfile::tempdir().unwrap();
+    let users = client.broker("shop").collection("users");
+    users.declare(Declaration::new()).await.unwrap();
+    users.insert(&json!({ "_id": "a", "mail": "ada@example.com" })).await.unwrap();
+    let endpoints = cluster.endpoints().join(",");
+    let file = home.path().join("backup");
+    json(&["--endpoints", &endpoints, "backup", "create", text(&file)]);
+    let rename = |from: &str, to: &str| json!({ "renameField": { "collection": "users", "from": from, "to": to } });
+    let migration = json!({ "up": [rename("mail", "email")], "down": [rename("email", "mail")] }).to_string();
+    let migrations = client.migrations("shop");
+    migrations
+        .begin(NewMigration { version: 1, name: "email".into(), after: 0, text: migration }, false)
+        .await
+        .unwrap();
+    assert_eq!(migrations.wait(1, |_| ()).await.unwrap().failed, "");
+
+    let extract = ["--endpoints", &endpoints, "backup", "extract", text(&file), "--collection", "shop.users"];
+    let copy = [&extract[..], &["--to", "shop.before"]].concat();
+    let (code, _, error) = run(&copy);
+    assert!(code == 5 && error.contains("is not at the same migration") && error.contains("--confirm"), "{error}");
+    users.set_retention(DocumentRetention { after_ms: 86_400_000, ..DocumentRetention::default() }).await.unwrap();
+    let (code, _, error) = run(&copy);
+    assert!(code == 5 && error.contains("same migration") && error.contains("a whole period again"), "{error}");
+    let before = client.broker("shop").collection("before");
+    assert!(before.show().await.is_err());
+    assert_eq!(json(&[&copy[..], &["--confirm"]].concat())["written"], 1);
+    assert_eq!(before.count(&json!({ "mail": "ada@example.com" })).await.unwrap(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_gets_the_retention_rule_of_its_original() {
+    let cluster = fixture::start(1, fixture::EAGER);
+    let broker = cluster.client().broker("shop");
+    let home = tempfile::tempdir().unwrap();
+    let orders = broker.collection("orders");
+    orders.declare(Declaration::new()).await.unwrap();
+    orders.insert(&json!({ "_id": "a" })).await.unwrap();
+    let rule = |days: u64| DocumentRetention { after_ms: days * 86_400_000, field: "closed_at".into(), archive: false };
+    orders.set_retention(rule(1)).await.unwrap();
+    let endpoints = cluster.endpoints().join(",");
+    let file = home.path().join("backup");
+    json(&["--endpoints", &endpoints, "backup", "create", text(&file)]);
+    let extract = ["--endpoints", &endpoints, "backup", "extract", text(&file), "--collection", "shop.orders"];
+
+    // After a swap, the shorter rule of the backup would delete documents that were live.
+    orders.set_retention(rule(30)).await.unwrap();
+    json(&[&extract[..], &["--to", "shop.before"]].concat());
+    assert_eq!(broker.collection("before").retention().await.unwrap().retention, rule(30));
+
+    orders.clear_retention().await.unwrap();
+    for options in [&["--to", "shop.forever"][..], &["--missing"][..]] {
+        let (code, _, error) = run(&[&extract[..], options].concat());
+        assert!(code == 5 && error.contains("would be kept forever"), "{error}");
+    }
+
+    json(&["--endpoints", &endpoints, "broker", "drop", "shop.orders"]);
+    let (code, _, error) = run(&[&extract[..], &["--missing"]].concat());
+    assert!(code == 3 && error.contains("--to shop.orders") && !error.contains("restores the rest"), "{error}");
+    for name in ["other", "orders"] {
+        let to = format!("shop.{name}");
+        assert_eq!(json(&[&extract[..], &["--to", to.as_str()]].concat())["written"], 1);
+        assert_eq!(broker.collection(name).retention().await.unwrap().retention, rule(1));
+    }
 }

@@ -6,7 +6,7 @@ use clap::Args;
 use indicatif::ProgressBar;
 use meshstore_api::Error;
 use meshstore_client::{
-    Client, Declaration, Documents, HistoryTarget, Index, Migration, MigrationState,
+    Client, Declaration, DocumentRetention, Documents, HistoryTarget, Index, Migration, MigrationState,
     storage::{
         Remote,
         transfer::{self, Difference, Keys},
@@ -35,9 +35,9 @@ pub(crate) struct Extract {
     /// Put the documents that the collection in the cluster lacks back into it, and leave its other documents as they are
     #[arg(long, conflicts_with_all = ["namespace", "to", "diff"])]
     missing: bool,
-    /// Copy a collection although its retention rule counts from each document's insertion or last write, which start over
+    /// Copy documents although they predate a migration, or would be kept longer than their retention rule allowed
     #[arg(long, conflicts_with_all = ["namespace", "diff"])]
-    restart_ages: bool,
+    confirm: bool,
     /// Change nothing, and show how the namespace or collection in the backup differs from the one in the cluster
     #[arg(long)]
     diff: bool,
@@ -63,11 +63,6 @@ impl Extract {
 
     /// Copies the data, or compares it with `--diff`. `from` is a client of the restored backup.
     async fn extract(&self, session: &Session, from: Client) -> Result<(), Failure> {
-        if let Some(name) = self.collection.as_ref().filter(|_| !self.diff && !self.restart_ages) {
-            // The rule in the cluster applies after a swap. The one in the backup may have been lost with the collection.
-            check_no_age_rule(&from, name).await?;
-            check_no_age_rule(&session.writer()?, name).await?;
-        }
         match (&self.namespace, &self.collection, &self.to) {
             (Some(name), _, None) => {
                 let from = Remote::new(from);
@@ -75,9 +70,9 @@ impl Extract {
                 print_difference(session, name, &transfer::compare_namespaces(&live, name, &from, name).await?)
             }
             (Some(name), _, Some(to)) => copy_namespace(session, &from, name, to).await,
-            (None, Some(name), None) if self.missing => restore_missing(session, &from, name).await,
+            (None, Some(name), None) if self.missing => restore_missing(session, &from, name, self.confirm).await,
             (None, Some(name), None) => compare_collection(session, &from, name).await,
-            (None, Some(name), Some(to)) => copy_collection(session, &from, name, to).await,
+            (None, Some(name), Some(to)) => copy_collection(session, &from, name, to, self.confirm).await,
             (None, None, _) => Err(Failure::usage("pass --namespace or --collection")),
         }
     }
@@ -117,11 +112,16 @@ async fn compare_collection(session: &Session, from: &Client, name: &str) -> Res
 }
 
 /// Copies the collection `name` from the backup into the cluster, as the new collection `to`.
-async fn copy_collection(session: &Session, from: &Client, name: &str, to: &str) -> Result<(), Failure> {
+async fn copy_collection(session: &Session, from: &Client, name: &str, to: &str, confirm: bool) -> Result<(), Failure> {
+    let client = session.writer()?;
     let source = collection(from, name)?;
-    let live = collection(&session.writer()?, to)?;
+    let live = collection(&client, to)?;
     check_name_unused(live.show().await.map(drop), to)?;
     let info = source.show().await?;
+    let rule = rule_for_copy(from, &client, name).await?;
+    if !confirm {
+        check_nothing_undone(from, &client, name, to, rule.as_ref()).await?;
+    }
     let declaration = Declaration {
         description: info.description,
         schema_hint: info.schema_hint,
@@ -139,22 +139,32 @@ async fn copy_collection(session: &Session, from: &Client, name: &str, to: &str)
         Failure::Api(error).after(&advice)
     })?;
     bar.finish_and_clear();
+    // Not earlier: the rule could delete a document before those that refer to it are copied.
+    if let Some(rule) = rule {
+        let advice = format!(
+            "the documents are in {to}, but it has no retention rule: set one with `meshstore data retention set`"
+        );
+        live.set_retention(rule).await.map_err(|error| Failure::Api(error).after(&advice))?;
+    }
     keep_history(session, from, &HistoryTarget::Collection(name.into()), &HistoryTarget::Collection(to.into())).await?;
     print_copied(session, name, to, written)
 }
 
 /// Copies the documents that only the backup has into the collection `name` of the cluster.
-async fn restore_missing(session: &Session, from: &Client, name: &str) -> Result<(), Failure> {
+async fn restore_missing(session: &Session, from: &Client, name: &str, confirm: bool) -> Result<(), Failure> {
     let client = session.writer()?;
     let source = collection(from, name)?;
     let live = collection(&client, name)?;
-    let bar = ProgressBar::new(source.show().await?.documents);
-    if migrations_of(from, name).await? != migrations_of(&client, name).await? {
-        return Err(Failure::Unmet(format!(
-            "{name} was migrated since the backup, so the documents in the backup may not fit: bring it to the same \
-             migration first (`meshstore data rollback`), or copy them into a new collection with --to"
-        )));
+    let info = source.show().await?;
+    if let Err(error @ Error::NotFound { .. }) = live.show().await {
+        let advice = format!("to restore the whole collection, pass --to {} instead of --missing", shell_quote(name));
+        return Err(Failure::Api(error).after(&advice));
     }
+    if !confirm {
+        let rule = rule_of(&live).await?;
+        check_nothing_undone(from, &client, name, name, rule.as_ref()).await?;
+    }
+    let bar = ProgressBar::new(info.documents);
     let written = source.copy_to(&live, |read| bar.set_position(read)).await.map_err(|error| {
         Failure::Api(error).after("the documents restored so far remain, and the same command restores the rest")
     })?;
@@ -162,20 +172,62 @@ async fn restore_missing(session: &Session, from: &Client, name: &str) -> Result
     print_copied(session, name, name, written)
 }
 
-/// Refuses a collection whose retention rule counts from a timestamp that a copy cannot keep.
-async fn check_no_age_rule(client: &Client, name: &str) -> Result<(), Failure> {
-    let field = match collection(client, name)?.retention().await {
+/// The retention rule for a copy of `name`: the one in the cluster, or the one in the backup if the collection is gone.
+///
+/// Rules stay with the names in a swap, so the copy's rule then applies to the documents that were live. A rule from the backup
+/// that was lengthened or cleared since would delete them.
+async fn rule_for_copy(from: &Client, client: &Client, name: &str) -> Result<Option<DocumentRetention>, Failure> {
+    let original = collection(client, name)?;
+    match original.show().await {
+        Ok(_) => rule_of(&original).await,
         // A caller who may not read the collection cannot put a copy in its place either.
-        Err(Error::NotFound { .. } | Error::PermissionDenied(_)) => return Ok(()),
-        status => status?.retention.field,
-    };
-    if !matches!(field.as_str(), "" | "_created_at" | "_updated_at") {
+        Err(Error::NotFound { .. } | Error::PermissionDenied(_)) => rule_of(&collection(from, name)?).await,
+        Err(error) => Err(error.into()),
+    }
+}
+
+async fn rule_of(documents: &Documents) -> Result<Option<DocumentRetention>, Failure> {
+    match documents.retention().await {
+        Ok(status) => Ok(Some(status.retention)),
+        Err(Error::NotFound { .. }) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Refuses to copy the documents of `name` into `to` if that undoes a migration, or lets them outlive their retention. `rule` is
+/// the one that would apply to them. Errors: `Unmet` with all of the reasons.
+async fn check_nothing_undone(
+    from: &Client,
+    client: &Client,
+    name: &str,
+    to: &str,
+    rule: Option<&DocumentRetention>,
+) -> Result<(), Failure> {
+    let mut reasons = Vec::new();
+    // A copy in another service cannot be swapped with the original.
+    let is_same_service = split_name(name)?.0 == split_name(to)?.0;
+    if is_same_service && migrations_of(from, name).await? != migrations_of(client, name).await? {
+        reasons.push(format!(
+            "{name} is not at the same migration as in the backup, so the copied documents would not match the applied \
+             migrations: bring it to that migration first (`meshstore data rollback` or `meshstore data migrate`)"
+        ));
+    }
+    let had_rule = rule_of(&collection(from, name)?).await?.is_some();
+    match rule.map(|rule| rule.field.as_str()) {
+        Some("" | "_created_at" | "_updated_at") => reasons.push(format!(
+            "the retention rule of {name} counts from when a document was written, so copied documents would be kept for a \
+             whole period again"
+        )),
+        None if had_rule => reasons.push(format!(
+            "{name} has a retention rule in the backup but none in the cluster, so copied documents would be kept forever: set \
+             one first (`meshstore data retention set`)"
+        )),
+        _ => {}
+    }
+    if reasons.is_empty() {
         return Ok(());
     }
-    Err(Failure::Unmet(format!(
-        "the retention rule of {name} counts from when a document was written, so copied documents would be kept for a whole \
-         period again; nothing was copied: pass --restart-ages to accept that"
-    )))
+    Err(Failure::Unmet(format!("{}\nnothing was copied: to copy anyway, add --confirm", reasons.join("\n"))))
 }
 
 /// The texts of the migrations in effect that name the collection.

@@ -157,6 +157,26 @@ fn copied_documents_keep_their_owners_and_expire_with_the_originals() {
 }
 
 #[test]
+fn an_update_of_equal_values_ends_an_expiry_that_the_collection_no_longer_has() {
+    simulated::run(async {
+        let nodes = Nodes::start(1, "memory").await;
+        let client = nodes.ready().await;
+        let carts = client.broker("shop").collection("carts");
+        carts.declare(Declaration::new().ttl(SECOND * 30)).await.unwrap();
+        carts.insert(&json!({ "_id": "kept", "n": 1 })).await.unwrap();
+        carts.insert(&json!({ "_id": "left", "n": 2 })).await.unwrap();
+        let forever = || Declaration::new().ttl(Duration::ZERO);
+        assert!(carts.declare(forever()).await.is_err());
+        carts.declare(forever().allow_removal()).await.unwrap();
+        carts.update(&json!({ "n": 1 }), &json!({ "$unset": { "no_such_field": 1 } })).await.unwrap();
+        tokio::time::sleep(SECOND * 40).await;
+        assert_eq!(carts.count(&json!({})).await.unwrap(), 1);
+        carts.get("kept").await.unwrap();
+        nodes.stop().await;
+    });
+}
+
+#[test]
 fn a_document_that_a_migration_rewrites_still_expires() {
     simulated::run(async {
         let nodes = Nodes::start(1, "memory").await;
@@ -167,7 +187,7 @@ fn a_document_that_a_migration_rewrites_still_expires() {
         let carts = client.broker("shop").collection("carts");
         carts.declare(Declaration::new().ttl(SECOND * 30)).await.unwrap();
         carts.insert(&json!({ "user": "ada" })).await.unwrap();
-        carts.declare(Declaration::new().ttl(Duration::ZERO)).await.unwrap();
+        carts.declare(Declaration::new().ttl(Duration::ZERO).allow_removal()).await.unwrap();
 
         let change = |rules| json!([{ "changeField": { "collection": "carts", "field": "user", "rules": rules } }]);
         let up = change(json!({ "type": "string", "references": "users" }));

@@ -95,7 +95,8 @@ impl Documents {
     /// indexes are built.
     ///
     /// Errors: `InvalidArgument`; `PermissionDenied` if the collection belongs to another service; `Refused` if there are too
-    /// many collections, or if a schema or index omits a rule without [`allow_removal`](Declaration::allow_removal);
+    /// many collections, or if without [`allow_removal`](Declaration::allow_removal) a schema or index omits a rule, or the time
+    /// to live is removed or extended while there are documents, which keep their expiry until they are written again;
     /// also `Refused` if existing documents violate a unique index, in which case the rest of the declaration remains in effect.
     pub async fn declare(&self, declaration: Declaration) -> Result<String> {
         let may_be_unique =

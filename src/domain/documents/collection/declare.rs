@@ -49,6 +49,21 @@ fn check_declaration(declaration: &Declaration) -> Result<()> {
     check::check_count("indexes", indexes.as_ref().map_or(0, Vec::len), limits::INDEXES)
 }
 
+/// Checks that a collection's time to live is neither removed nor extended. Each document stores its own expiry, so the existing
+/// ones would be deleted earlier than the new setting says. Errors: `Refused`.
+fn check_ttl_not_extended(before: &Collection, after: &Collection) -> Result<()> {
+    let Some(old_ms) = before.ttl_ms() else { return Ok(()) };
+    if after.ttl_ms().is_some_and(|new_ms| new_ms <= old_ms) {
+        return Ok(());
+    }
+    Err(Error::Refused(format!(
+        "the documents in {} would still expire {old_ms} ms after their last write, because a new time to live applies \
+         only to later writes: confirm the change (`--confirm`, or `allow_removal` in a client), then update the \
+         documents that you want to keep (`meshstore doc update --in-batches`)",
+        before.name
+    )))
+}
+
 /// What a declaration changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Declared {
@@ -69,8 +84,8 @@ pub struct Declared {
 /// there is nothing to change.
 ///
 /// Errors: `InvalidArgument`; `PermissionDenied` for a collection of another service; `Refused` if there are too many
-/// indexes or collections, if references are declared for a collection that holds documents, or if the declaration omits a
-/// rule and does not allow its removal.
+/// indexes or collections, if references are declared for a collection that holds documents, or if the declaration does not
+/// allow removals and omits a rule, or removes or extends the time to live of a collection that holds documents.
 pub fn declare_collection(
     view: &View,
     actor: &Actor,
@@ -140,6 +155,9 @@ impl<'v> CollectionBatch<'v> {
                     omitted.extend(omissions::indexes(&before, &collection));
                 }
                 omissions::check_none(&declared.name, &omitted)?;
+                if !empty {
+                    check_ttl_not_extended(&before, &collection)?;
+                }
             }
             self.scopes = scopes;
             self.guards.extend(changes.guards);
@@ -251,8 +269,8 @@ impl<'v> CollectionBatch<'v> {
             return Ok(Changes::default());
         }
         changes.guards.extend(access::check(view, actor, &collection.name, Permission::Admin)?);
-        // An index of an empty collection needs no building, provided that the collection is still empty when this is
-        // applied.
+        // An empty collection needs no index build and has no document with an old expiry, provided that it is still empty
+        // when this is applied.
         if empty && !declared.created {
             changes.guards.push(Compare::unchanged_since(collection.documents(), view.revision()));
         }

@@ -193,3 +193,25 @@ fn every_collection_that_refers_to_another_is_found() {
     }
     assert_eq!(direct_referrers(&store.0.view(9), "shop.users").unwrap().len(), 300);
 }
+
+#[test]
+fn a_longer_time_to_live_needs_a_confirmation_while_there_are_documents() {
+    let declare = |store: &mut Store, ttl_ms: u64, allow_removal: bool| {
+        let settings = CollectionSettings { ttl_ms, ..Default::default() }.into();
+        let declaration = Declaration { settings, allow_removal, ..Declaration::default() };
+        collection::declare_collection(&store.0.view(9), &shop(), COLLECTION, &declaration, false)
+            .map(|(write, _)| store.0.put(write.unwrap()))
+    };
+    let mut store = Store::new(&[]);
+    for ttl_ms in [5_000, 0, 5_000, 9_000] {
+        declare(&mut store, ttl_ms, false).unwrap();
+    }
+    store.insert("one", &json!({}));
+    for ttl_ms in [0, 9_001] {
+        let refused = declare(&mut store, ttl_ms, false).unwrap_err().to_string();
+        assert!(refused.contains("would still expire 9000 ms after") && refused.contains("--confirm"), "{refused}");
+    }
+    declare(&mut store, 8_000, false).unwrap();
+    declare(&mut store, 0, true).unwrap();
+    assert_eq!(collection::show(&store.0.view(9), &shop(), COLLECTION).unwrap().0.settings.ttl_ms, 0);
+}

@@ -287,7 +287,7 @@ pub fn update(
 }
 
 /// Updates a document, and returns whether its content changed. A document with a time to live is written even if it is
-/// unchanged, since each write resets its expiry.
+/// unchanged, since each write resets its expiry, or removes it if the collection no longer has a time to live.
 fn update_one(
     view: &View,
     target: &mut Target,
@@ -299,7 +299,7 @@ fn update_one(
     let before = target.collection.decode(view, key, record)?;
     let text = update.apply(&before.document(record), matcher)?;
     let differs = !json::is_same(&text, before.text());
-    if differs || target.collection.ttl_ms().is_some() {
+    if differs || target.collection.ttl_ms().is_some() || record.expires_at_ms.is_some() {
         target.put(view, &before.id, &text, record, &before.owner)?;
         target.guard(key, Some(record))?;
     }

@@ -32,7 +32,7 @@ use crate::{
 pub(in crate::documents) struct PendingMigration {
     /// The version of the migration.
     pub(in crate::documents) migration: u64,
-    steps: Arc<Steps>,
+    pub(in crate::documents) steps: Arc<Steps>,
     schema: Option<Arc<Schema>>,
     relations: Vec<StoredRelation>,
     /// The indexes that will be dropped, by the scopes of their entries.

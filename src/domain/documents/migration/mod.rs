@@ -54,6 +54,7 @@ use super::{
     access::Actor,
     collection::{Collection, CollectionBatch, OtherIndexes},
     read::count_documents,
+    retention,
 };
 use crate::{Write, check, yaml};
 
@@ -416,6 +417,10 @@ fn execute_plan(
         }
         let tasks = drafts.iter().map(|draft| Task::new(&draft.name)).collect();
         head.work = Some(Work { version, back: migration.back, paused: false, ends: false, tasks });
+    }
+    for draft in drafts.iter().filter(|draft| draft.existing.is_some() && !draft.steps.is_empty()) {
+        let policy_guard = retention::check_field_unchanged(view, &draft.name, &draft.target(&context)?.steps)?;
+        batch.extend(vec![policy_guard], vec![]);
     }
     batch.extend(vec![guard], vec![head.put(service), migration.put(service, version)]);
     batch.write().ok_or_else(|| Error::Unexpected("a migration that writes nothing".into()))

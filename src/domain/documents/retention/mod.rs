@@ -35,6 +35,7 @@ use super::{
     access::{self, Actor, row_level},
     collection::{self, Collection},
     json::path::{self, BuiltinField, Path},
+    shape::{Step, Steps},
 };
 use crate::{
     Write,
@@ -171,7 +172,7 @@ fn open_as_admin(view: &View, actor: &Actor, name: &str) -> Result<(Collection, 
 
 /// Sets the policy of a collection.
 ///
-/// Errors: `InvalidArgument`; `NotFound` for the collection; `PermissionDenied`.
+/// Errors: `InvalidArgument`; `NotFound` for the collection; `PermissionDenied`; `Refused` if a running migration changes the field.
 pub fn set(view: &View, actor: &Actor, name: &str, retention: &DocumentRetention) -> Result<Write> {
     let DocumentRetention { after_ms, field, .. } = retention;
     let min_ms = limits::RETENTION_AGE_MIN_MS;
@@ -187,6 +188,12 @@ pub fn set(view: &View, actor: &Actor, name: &str, retention: &DocumentRetention
         return Err(Error::invalid("field", field, "must be a field with a date in it"));
     }
     let (collection, mut guards) = open_as_admin(view, actor, name)?;
+    if let Some(migration) = collection.pending_migration()
+        && !field.is_empty()
+        && migration.steps.may_change(&path::parse("field", field)?)
+    {
+        collection.check_not_migrating()?;
+    }
     let before = find(view, collection.name())?;
     let revision = before.as_ref().map_or(0, |policy| policy.revision);
     let retained = RetentionStatus {
@@ -206,6 +213,20 @@ pub fn edit(view: &View, actor: &Actor, name: &str, retention: &DocumentRetentio
     let (collection, _) = open_as_admin(view, actor, name)?;
     let stored = find(view, collection.name())?.map(|policy| policy.retained.retention).unwrap_or_default();
     set(view, actor, name, &mask.merge(retention, stored)?)
+}
+
+/// Checks that the steps of a migration do not change the field from which a collection's policy counts, and returns a guard on
+/// that. The policy would stop deleting, or delete by other dates, which no rollback undoes. Errors: `Refused`.
+pub(super) fn check_field_unchanged(view: &View, name: &str, steps: &[Step]) -> Result<Compare> {
+    let Some(policy) = find(view, name)? else { return Ok(Compare::written_at(key(name), 0)) };
+    let field = &policy.retained.retention.field;
+    if !field.is_empty() && Steps::new(steps)?.may_change(&path::parse("field", field)?) {
+        return Err(Error::Refused(format!(
+            "the retention rule of {name} counts from {field}, which this migration changes: clear the rule first \
+             (`meshstore data retention clear`), and set it again afterwards"
+        )));
+    }
+    Ok(policy.guard())
 }
 
 /// Copies the policy of a collection that is renamed, with its counts. The original is deleted with the old name.

@@ -5,6 +5,7 @@ use meshstore_api::{
     model::{
         ScopeId,
         document::{Declaration, DocumentQuery, IndexSpec, Modification, NewDocument},
+        insight::DocumentRetention,
         keyspace,
         migration::{Migration, MigrationState, NewMigration, Steer},
     },
@@ -19,7 +20,7 @@ use serde_json::{Value as Json, json};
 use super::{COLLECTION, Store, naive, shop};
 use crate::{
     Write,
-    documents::{collection, migration, write},
+    documents::{collection, migration, retention, write},
 };
 
 fn new(version: u64, up: &Json, down: &Json) -> NewMigration {
@@ -492,4 +493,38 @@ fn the_losses_of_an_undo_include_the_rules_that_it_omits() {
     store.migrate(1, &change(json!({ "type": "string", "unique": true })), &change(json!({ "type": "string" })));
     let losses = migration::losses_of_undo(&store.0.view(9), &shop(), 1).unwrap();
     assert_eq!(losses, ["changing the schema of things removes `unique` of n"]);
+}
+
+#[test]
+fn a_migration_never_changes_the_field_of_a_retention_rule() {
+    let keep = |store: &mut Store, field: &str| {
+        let rule = DocumentRetention { after_ms: 1_000, field: field.into(), archive: false };
+        let write = retention::set(&store.0.view(9), &shop(), COLLECTION, &rule);
+        store.write(write)
+    };
+    let rename =
+        |from: &str, to: &str| json!([{ "renameField": { "collection": COLLECTION, "from": from, "to": to } }]);
+    let mut store = Store::new(&[]);
+    store.insert("d", &json!({ "times": { "closed": "2026-01-01" }, "born": "1990-01-01" }));
+    keep(&mut store, "times.closed").unwrap();
+    for up in [
+        rename("times.closed", "closed"),
+        rename("times", "dates"),
+        rename("born", "times.closed"),
+        json!([{ "dropField": { "collection": COLLECTION, "field": "times" } }]),
+        json!([{ "update": { "collection": COLLECTION, "update": { "$unset": { "times.closed": 1 } } } }]),
+    ] {
+        let refused = store.begin(&new(1, &up, &json!([]))).unwrap_err().to_string();
+        assert!(refused.contains("the retention rule of shop.things counts from times.closed"), "{up}: {refused}");
+    }
+    // Other fields can be migrated, but no rule can begin to count from them meanwhile.
+    store.begin(&new(1, &rename("born", "birthday"), &rename("birthday", "born"))).unwrap();
+    let refused = keep(&mut store, "born").unwrap_err().to_string();
+    assert!(refused.contains("migration 1 is changing shop.things"), "{refused}");
+    store.sweep(migration::Migrate::default());
+    keep(&mut store, "birthday").unwrap();
+    let refused = migration::undo(&store.0.view(9), &shop(), 1).unwrap_err().to_string();
+    assert!(refused.contains("counts from birthday"), "{refused}");
+    store.0.put(retention::clear(&store.0.view(9), &shop(), COLLECTION).unwrap());
+    migration::undo(&store.0.view(9), &shop(), 1).unwrap();
 }

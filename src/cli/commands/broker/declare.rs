@@ -51,8 +51,9 @@ pub(super) struct Declare {
     /// Drop all indexes that are not given with --index
     #[arg(long)]
     exactly: bool,
-    /// Remove the rules that --schema omits, and `unique` of an --index that is given without it. Remove or
-    /// extend --ttl although existing documents keep their expiry until they are written again
+    /// Remove the rules that --schema omits, and `unique` of an --index that is given without it. Lower the
+    /// schema's level. Remove or extend --ttl although existing documents keep their expiry until they
+    /// are written again
     #[arg(long)]
     confirm: bool,
     /// Delete documents this long after their last write, such as 12h or 30d; 0 keeps them forever

@@ -2,7 +2,8 @@
 //!
 //! A schema replaces the previous one as a whole. So a declaration that is incomplete, or comes from an older release of a
 //! service, would end a `unique` or the row-level access of an `ownerField` without anybody having asked for that. A rule that
-//! is stated with another value, such as `unique: false`, is not omitted.
+//! is stated with another value, such as `unique: false`, is not omitted. A lower `level` is the exception: it ends the
+//! enforcement of all rules at once, as removing the schema does.
 
 use meshstore_api::{
     Error, Result,
@@ -61,6 +62,10 @@ pub(super) fn rules(before: &Collection, after: &Collection) -> Result<Vec<Strin
 /// The rules in the schema `old` that the schema `new` does not mention. `digits` has the numbers of both.
 pub(in crate::documents) fn between(old: &Value, new: &Value, digits: &Digits) -> Result<Vec<String>> {
     let mut omitted = Vec::new();
+    let has_rules = ["closed", "primaryKey", "fields", "checks"].iter().any(|name| old.get(*name).is_some());
+    if has_rules && matches!((level(old), level(new)), ("strict", "warn" | "off") | ("warn", "off")) {
+        omitted.push(format!("`level: {}`", level(old)));
+    }
     for name in ["closed", "primaryKey", "ownerField"] {
         if old.get(name).is_some() && new.get(name).is_none() {
             omitted.push(format!("`{name}`"));
@@ -83,6 +88,10 @@ pub(in crate::documents) fn between(old: &Value, new: &Value, digits: &Digits) -
         }
     }
     Ok(omitted)
+}
+
+fn level(schema: &Value) -> &str {
+    schema.get("level").and_then(Value::as_str).unwrap_or("strict")
 }
 
 fn checks(schema: &Value) -> &[Value] {

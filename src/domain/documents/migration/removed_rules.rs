@@ -134,4 +134,20 @@ mod tests {
         assert!(removed(json!([]), json!({"dropField": {"collection": "users", "field": "mail"}})).is_empty());
         assert!(removed(json!([empty_schema]), change("users", "mail", json!({}))).is_empty());
     }
+
+    #[test]
+    fn a_lower_level_counts_as_a_removal() {
+        let schema = |level: &str| json!({"level": level, "fields": {"n": {"type": "integer"}}});
+        let removed = |stored: Value, level: &str| {
+            let change = json!({"setSchema": {"collection": "users", "schema": schema(level)}});
+            let changes: Vec<Change> = serde_json::from_value(json!([change])).unwrap();
+            find(&[], &changes, |_| Ok(stored.to_string())).unwrap()
+        };
+        for (old, new) in [("strict", "warn"), ("strict", "off"), ("warn", "off")] {
+            assert_eq!(removed(schema(old), new), [format!("changing the schema of users removes `level: {old}`")]);
+            assert!(removed(schema(new), old).is_empty());
+            assert!(removed(schema(new), new).is_empty());
+            assert!(removed(json!({}), new).is_empty());
+        }
+    }
 }

@@ -94,10 +94,14 @@ async fn a_schema_violation_is_refused_with_its_field(client: &Client) {
     assert_eq!(field(later.insert(&json!({"n": "two"})).await), "document.n");
     let misfits = later.misfits(|_| {}).await.unwrap();
     assert_eq!(misfits.iter().map(|one| (one.id.as_str(), one.field.as_str())).collect::<Vec<_>>(), [("old", "n")]);
-    later
-        .declare(Declaration::new().schema(&json!({"level": "warn", "fields": {"n": {"type": "integer"}}})))
-        .await
-        .unwrap();
+    let at_level =
+        |level: &str| Declaration::new().schema(&json!({"level": level, "fields": {"n": {"type": "integer"}}}));
+    for level in ["warn", "off"] {
+        let refused = later.declare(at_level(level)).await.unwrap_err().to_string();
+        assert!(refused.contains("omits `level: strict`"), "{refused}");
+    }
+    assert_eq!(field(later.insert(&json!({"n": "three"})).await), "document.n");
+    later.declare(at_level("warn").allow_removal()).await.unwrap();
     later.insert(&json!({"n": "three"})).await.unwrap();
 }
 

@@ -186,7 +186,8 @@ impl Documents {
     ///
     /// Errors: `NotFound` if one of them does not exist; `PermissionDenied` if the caller may not administer both;
     /// `InvalidArgument` if both names are the same, or belong to two services; `Refused` if documents refer to those of one of
-    /// the collections, or a migration of the service is running.
+    /// the collections, if a migration of the service is running, or if the older name would lose a schema rule, a unique index, or a
+    /// migration or rollback since the other collection was created.
     pub async fn swap(&self, other: &str) -> Result<Written> {
         let CollectionName { service, collection } = self.name();
         let other = other.to_owned();

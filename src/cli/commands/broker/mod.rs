@@ -74,7 +74,8 @@ enum Command {
     #[command(after_help = "\
             Documents, schema and indexes are swapped; grants and retention stay with the names. Refused if \
             documents of another collection refer to those of one of the two, or while a migration of the service \
-            is running.\n\n\
+            is running. Also refused if the name that has existed longer would lose a schema rule, a unique index, \
+            or a migration or rollback since the other collection was created.\n\n\
             Example:\n  \
             meshstore broker swap shop.orders shop.before")]
     Swap {

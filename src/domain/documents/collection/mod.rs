@@ -217,6 +217,11 @@ impl Collection {
         self.record.as_ref().map_or(0, |record| record.mod_revision)
     }
 
+    /// The revision that created its name. A swap does not change that.
+    fn create_revision(&self) -> u64 {
+        self.record.as_ref().map_or(0, |record| record.create_revision)
+    }
+
     /// Guards a write: it is refused if the collection's record changed since it was read.
     pub(crate) fn guard(&self) -> Compare {
         Compare::written_at(record_key(&self.name), self.revision())
@@ -326,7 +331,7 @@ impl Collection {
     fn describe(&self, view: &View) -> Result<document::Collection> {
         let StoredCollection { owner, description, schema_hint, .. } = self.stored.clone();
         let created_at_ms = self.record.as_ref().map_or(0, |record| record.created_at_ms);
-        let create_revision = self.record.as_ref().map_or(0, |record| record.create_revision);
+        let create_revision = self.create_revision();
         Ok(document::Collection {
             name: self.name.clone(),
             owner,

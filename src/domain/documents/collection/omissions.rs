@@ -22,16 +22,20 @@ pub(super) fn check_none(name: &str, omitted: &[String]) -> Result<()> {
     if omitted.is_empty() {
         return Ok(());
     }
-    let listed: Vec<&str> = omitted.iter().take(MAX_LISTED).map(String::as_str).collect();
-    let rest = match omitted.len() - listed.len() {
-        0 => String::new(),
-        count => format!(" and {count} more"),
-    };
     Err(Error::Refused(format!(
-        "the declaration of {name} omits {}{rest}: declare that too, or allow its removal (`--confirm`, or `allow_removal` \
-         in a client)",
-        listed.join(", ")
+        "the declaration of {name} omits {}: declare that too, or allow its removal (`--confirm`, or `allow_removal` in a \
+         client)",
+        list(omitted)
     )))
+}
+
+/// Lists omissions for an error message.
+pub(super) fn list(omitted: &[String]) -> String {
+    let listed: Vec<&str> = omitted.iter().take(MAX_LISTED).map(String::as_str).collect();
+    match omitted.len() - listed.len() {
+        0 => listed.join(", "),
+        count => format!("{} and {count} more", listed.join(", ")),
+    }
 }
 
 /// The indexes of `before` that `after` lacks, or has without their uniqueness. Those of the schema count among its [`rules`].

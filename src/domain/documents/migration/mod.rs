@@ -24,7 +24,7 @@ pub(super) mod object_filters;
 mod plan;
 mod removed_rules;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -56,7 +56,7 @@ use super::{
     read::count_documents,
     retention,
 };
-use crate::{Write, check, yaml};
+use crate::{Write, check, list::successor, yaml};
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::MIGRATIONS, NO_SCOPE);
 /// The key prefix of the records that hold the migration state of a service ([`Head`]).
@@ -256,6 +256,49 @@ fn check_idle(service: &str, head: &Head) -> Result<()> {
 pub(super) fn check_none_running(view: &View, service: &str) -> Result<Compare> {
     let (head, guard) = read_head(view, service)?;
     check_idle(service, &head).map(|()| guard)
+}
+
+/// The migrations of a service that were applied or undone after `revision`, by version, each with the full names of the collections
+/// that it changes. One that was first begun after `revision` and is not in effect has changed nothing.
+pub(super) fn changed_since(view: &View, service: &str, revision: u64) -> Result<BTreeMap<u64, BTreeSet<String>>> {
+    let (head, _) = read_head(view, service)?;
+    let in_effect = head.in_effect(view, service)?;
+    let full_name = |name: &str| if name.contains('.') { name.to_owned() } else { format!("{service}.{name}") };
+    let mut changed = BTreeMap::new();
+    let mut start = key_prefix(service);
+    let end = prefix_end(&start);
+    loop {
+        let page = view.records(SCOPE, &start, end.as_deref(), limits::PAGE_DEFAULT)?;
+        let Some((last, _)) = page.last() else { return Ok(changed) };
+        start = successor(&last.user_bytes());
+        for (key, record) in page.iter().filter(|(_, record)| record.mod_revision > revision) {
+            let Some(version) = key.user_bytes().last_chunk::<8>().copied().map(u64::from_be_bytes) else { continue };
+            let (migration, _) = StoredMigration::find(view, service, version)?;
+            if in_effect.contains(&version) || (migration.back && record.create_revision <= revision) {
+                let (file, _) = parse_file(&migration.text)?;
+                changed.insert(version, file.up.iter().map(changed_collection).map(full_name).collect());
+            }
+        }
+    }
+}
+
+/// The collection that a change affects, by its name after the change.
+fn changed_collection(change: &Change) -> &str {
+    match change {
+        Change::CreateCollection(new) => &new.name,
+        Change::AddIndex(index) => &index.collection,
+        Change::DropCollection(collection)
+        | Change::RenameCollection { to: collection, .. }
+        | Change::SetSchema { collection, .. }
+        | Change::AddField { collection, .. }
+        | Change::RenameField { collection, .. }
+        | Change::ChangeField { collection, .. }
+        | Change::DropField { collection, .. }
+        | Change::DropIndex { collection, .. }
+        | Change::AddCheck { collection, .. }
+        | Change::DropCheck { collection, .. }
+        | Change::Update { collection, .. } => collection,
+    }
 }
 
 /// Begins a migration, whose updates are evaluated under `rules`. Returns the write and the planned changes. The write

@@ -18,6 +18,7 @@ use super::{
     numbers::{self, DecimalMark},
     options::{OptionNames, ReadOptions},
     paths::{self, Step},
+    refused::RefusedLines,
     stored::{FieldPath, StoredType, StoredTypes},
 };
 use crate::syntax::quote;
@@ -150,6 +151,7 @@ pub(super) struct Column {
     literals: usize,
     literal_type: Option<StoredType>,
     first_text: Option<Example>,
+    text_lines: RefusedLines,
     /// How many cells are another text than the first. So a repeated `n/a` does not make a column look like text.
     other_texts: usize,
     /// The length of the first cell.
@@ -193,6 +195,7 @@ impl Column {
             literals: 0,
             literal_type: None,
             first_text: None,
+            text_lines: RefusedLines::default(),
             other_texts: 0,
             width: None,
             fits_codes: true,
@@ -261,8 +264,11 @@ impl Column {
             if self.first_doubtful_number.is_none() && numbers::has_doubtful_exponent(text) {
                 self.first_doubtful_number = Some(example());
             }
-        } else if self.first_text.get_or_insert_with(example).text != text {
-            self.other_texts += 1;
+        } else {
+            self.text_lines.add(line);
+            if self.first_text.get_or_insert_with(example).text != text {
+                self.other_texts += 1;
+            }
         }
     }
 
@@ -277,6 +283,7 @@ impl Column {
         columns: &mut [Self],
         usual_mark: Option<DecimalMark>,
         stored: &StoredTypes,
+        options: &ReadOptions,
         notes: &mut Vec<String>,
     ) -> Result<(), String> {
         let with_texts = columns.iter().filter(|column| column.first_text.is_some());
@@ -284,7 +291,7 @@ impl Column {
         for column in columns.iter_mut() {
             let stored = column.undeclared_field.as_ref().and_then(|field| stored.get(&field.name));
             column.stored = stored.copied().filter(|stored| *stored != StoredType::Mixed);
-            notes.extend(column.decide_type(&text_lists)?);
+            notes.extend(column.decide_type(&text_lists, options)?);
         }
         let decimal = Self::common_decimal_mark(columns, usual_mark)?;
         let dates = unanimous(columns.iter().filter_map(|column| column.dates.proven));
@@ -303,7 +310,7 @@ impl Column {
 
     /// Infers the type, and returns a note if that is not obvious. `text_lists` names the lists that have text among their
     /// elements. Errors: the type is in doubt.
-    fn decide_type(&mut self, text_lists: &HashSet<String>) -> Result<Option<String>, String> {
+    fn decide_type(&mut self, text_lists: &HashSet<String>, options: &ReadOptions) -> Result<Option<String>, String> {
         if self.is_empty {
             self.make_text();
             return Ok(Some(format!(
@@ -323,7 +330,7 @@ impl Column {
             return Ok(self.note_text());
         }
         if !has_only_literals {
-            self.refuse_odd_text()?;
+            self.refuse_odd_text().map_err(|error| self.text_lines.extend_error(error, options))?;
             self.make_text();
             return Ok(self.note_text());
         }

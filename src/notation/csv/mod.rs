@@ -2,9 +2,9 @@
 //!
 //! On import, `records` splits a text into cells, `layout` finds the separator and the header, `totals` the rows that are no data,
 //! `column` decides the type of each column from all its cells and from what is `stored`, `paths` its field, and `read` makes the
-//! documents. Where a cell could be stored with a wrong value or type, the table is refused, and the error names the option to set.
-//! Notes only tell how the table was read. `write` exports documents, and `escape` ensures that they are read back with the same
-//! values.
+//! documents. Where a cell could be stored with a wrong value or type, the table is refused, and the error names the option to set
+//! and the `refused` lines. Notes only tell how the table was read. `write` exports documents, and `escape` ensures that they are
+//! read back with the same values.
 
 mod column;
 mod dates;
@@ -15,6 +15,7 @@ mod options;
 mod paths;
 mod read;
 mod records;
+mod refused;
 mod stored;
 #[cfg(test)]
 mod tests;

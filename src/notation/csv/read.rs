@@ -12,6 +12,7 @@ use super::{
     options::{Limits, ReadOptions},
     paths::{self, Step},
     records::{Position, Record, Records},
+    refused::RefusedLines,
     stored::{FieldPath, StoredTypes},
     totals,
 };
@@ -79,6 +80,10 @@ impl Rows {
         Records::new(&self.text, self.separator, self.position, self.limits)
     }
 
+    fn lines_where(&self, is_refused: impl Fn(&Record) -> bool) -> RefusedLines {
+        self.iter().map_while(Result::ok).filter(is_refused).map(|row| row.line).collect()
+    }
+
     /// Errors: a line that is to be skipped does not begin a row.
     fn check_skipped_lines(&self, option: &str) -> Result<(), String> {
         let mut rows = self.with_skipped();
@@ -129,14 +134,14 @@ impl<'o> Sheet<'o> {
         let Self { options, rows, header, mut notes } = self;
         let mut columns = columns(&header, declared, options, &mut notes)?;
         if !options.keep_totals {
-            totals::refuse(|| rows.iter().map_while(Result::ok), &options.skip_lines, options.names)?;
+            totals::refuse(|| rows.iter().map_while(Result::ok), options)?;
         }
         let mut count = 0;
         let id_index = columns.iter().find(|column| column.name == "_id").map(|column| column.index);
         let mut id_note = None;
         for row in rows.iter() {
             let row = row?;
-            check_width(&row, &header, options.names.skip_lines)?;
+            check_width(&row, &header, &rows, options)?;
             columns.iter_mut().for_each(|column| column.observe(row.line, cell(&row, column)));
             id_note = id_note.or_else(|| note_numeric_id(&row, id_index?));
             count += 1;
@@ -145,10 +150,13 @@ impl<'o> Sheet<'o> {
             return Err("has no rows below its header".into());
         }
         notes.extend(id_note);
-        Column::decide_all(&mut columns, usual_mark, stored, &mut notes)?;
+        Column::decide_all(&mut columns, usual_mark, stored, options, &mut notes)?;
         let mut json_bytes = 0;
         for row in rows.iter() {
-            json_bytes += document(&row?, &columns)?.len();
+            let row = row?;
+            let json =
+                document(&row, &columns).map_err(|error| with_other_lines(error, &row, &columns, &rows, options))?;
+            json_bytes += json.len();
             if json_bytes > rows.limits.json_bytes {
                 let max_mib = rows.limits.json_bytes >> 20;
                 return Err(format!("has more than {max_mib} MiB of documents: split it, or import it with the CLI"));
@@ -248,14 +256,16 @@ fn normalize_name(name: &str) -> String {
     pattern!("(.)[ _-]").replace_all(name, "$1").to_lowercase()
 }
 
-fn check_width(row: &Record, header: &Header, skip_option: &str) -> Result<(), String> {
+fn check_width(row: &Record, header: &Header, rows: &Rows, options: &ReadOptions) -> Result<(), String> {
+    let skip_option = options.names.skip_lines;
     let line = row.line;
     if let Some(missing) = header.titles.iter().skip(row.cells.len()).flatten().next() {
         let last = display_text(row.filled().last().unwrap_or_default());
         let missing = display_text(missing);
-        return Err(format!(
+        let error = format!(
             "line {line} ends after {last}, without a cell for the column {missing}; if it is no data, add it to {skip_option}"
-        ));
+        );
+        return Err(rows.lines_where(|other| other.cells.len() < header.titles.len()).extend_error(error, options));
     }
     let has_name =
         |index: usize| index == 0 && header.has_row_numbers || header.titles.get(index).is_some_and(Option::is_some);
@@ -268,6 +278,19 @@ fn check_width(row: &Record, header: &Header, skip_option: &str) -> Result<(), S
             header.line
         )),
         None => Ok(()),
+    }
+}
+
+/// Adds to the `error` about a cell of `row` the other lines that its column refuses, if the error offers to skip the line.
+fn with_other_lines(error: String, row: &Record, columns: &[Column], rows: &Rows, options: &ReadOptions) -> String {
+    let offers_to_skip = |column: &Column, row: &Record| {
+        column.value(row.line, cell(row, column)).is_err_and(|reason| reason.ends_with(options.names.skip_lines))
+    };
+    match columns.iter().find(|column| column.value(row.line, cell(row, column)).is_err()) {
+        Some(column) if offers_to_skip(column, row) => {
+            rows.lines_where(|other| offers_to_skip(column, other)).extend_error(error, options)
+        }
+        _ => error,
     }
 }
 

@@ -144,6 +144,13 @@ fn the_first_of_two_files_sets_the_types_of_the_second() {
 }
 
 #[test]
+fn an_error_lists_a_bounded_number_of_lines() {
+    let table = format!("item,n\n{}", "tea,1\npot,?\n".repeat(150));
+    let error = read(table, "", &ReadOptions::default()).err().unwrap();
+    assert!(error.ends_with(",199,201 (the first 100 of 150) to leave them out"), "{error}");
+}
+
+#[test]
 fn exports_keep_the_order_of_fields_and_are_read_without_options() {
     let original = [r#"{"_id":"a","n":1e21}"#, r#"{"_id":"b","day":"31.01.2026","n":4.5E+12}"#].map(String::from);
     let lines = written(&original, DIALECTS[0]);

@@ -3,13 +3,12 @@
 use super::{
     display_text,
     numbers::{self, DecimalMark},
-    options::OptionNames,
+    options::ReadOptions,
     records::Record,
+    refused::RefusedLines,
 };
 use crate::syntax::pattern;
 
-/// Most lines that an error lists.
-const LISTED_LINES: usize = 50;
 /// So many amounts rarely add up to the next by chance, as 1 and 2 do.
 const CONVINCING_ADDENDS: usize = 3;
 /// A sum of this size is no coincidence, whatever the other columns have.
@@ -17,11 +16,10 @@ const CONVINCING_SUM: f64 = 50.0;
 /// The relative error of a sum of floats.
 const TOLERANCE: f64 = 1e-9;
 
-/// Errors: the table has rows of totals. `rows` iterates over its rows; `skipped` are the lines that it already leaves out.
+/// Errors: the table has rows of totals. `rows` iterates over its rows.
 pub(super) fn refuse<'t, I: Iterator<Item = Record<'t>>>(
     rows: impl Fn() -> I,
-    skipped: &[u64],
-    names: OptionNames,
+    options: &ReadOptions,
 ) -> Result<(), String> {
     let mut totals = Vec::new();
     let mut remaining = rows().enumerate().peekable();
@@ -36,19 +34,18 @@ pub(super) fn refuse<'t, I: Iterator<Item = Record<'t>>>(
             (false, false) => is_labelled(),
             (false, true) => has_label(&row) || is_sum(),
         };
-        if is_total && totals.len() < LISTED_LINES {
+        if is_total {
             totals.push(row);
         }
     }
     let Some(first) = totals.first() else { return Ok(()) };
-    let lines = skipped.iter().copied().chain(totals.iter().map(|row| row.line));
+    let lines: RefusedLines = totals.iter().map(|row| row.line).collect();
     Err(format!(
-        "line {}, which begins with {}, looks like a row of totals: set {} to {} to leave totals out, or set {} if it is data",
+        "line {}, which begins with {}, looks like a row of totals: {} to leave totals out, or set {} if it is data",
         first.line,
         display_text(first.filled().next().unwrap_or_default()),
-        names.skip_lines,
-        lines.map(|line| line.to_string()).collect::<Vec<_>>().join(","),
-        names.keep_totals,
+        lines.setting(options),
+        options.names.keep_totals,
     ))
 }
 

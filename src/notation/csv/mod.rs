@@ -1,10 +1,10 @@
 //! CSV and TSV, as spreadsheets save and open them, and as pandas, Compass and mongoexport write them.
 //!
-//! On import, `records` splits a text into cells, `layout` finds the separator and the header, `totals` the rows that are no data,
-//! `column` decides the type of each column from all its cells and from what is `stored`, `paths` its field, and `read` makes the
-//! documents. Where a cell could be stored with a wrong value or type, the table is refused, and the error names the option to set
-//! and the `refused` lines. Notes only tell how the table was read. `write` exports documents, and `escape` ensures that they are
-//! read back with the same values.
+//! On import, `records` splits a text into cells, `layout` finds the separator and the header, `totals` and `subtotals` the rows that
+//! are no data, `column` decides the type of each column from all its cells and from what is `stored`, `paths` its field, and `read`
+//! makes the documents. Where a cell could be stored with a wrong value or type, the table is refused, and the error names the option
+//! to set and the `refused` lines. Notes only tell how the table was read. `write` exports documents, and `escape` ensures that they
+//! are read back with the same values.
 
 mod column;
 mod dates;
@@ -17,6 +17,7 @@ mod read;
 mod records;
 mod refused;
 mod stored;
+mod subtotals;
 #[cfg(test)]
 mod tests;
 mod totals;

@@ -134,7 +134,7 @@ impl<'o> Sheet<'o> {
         let Self { options, rows, header, mut notes } = self;
         let mut columns = columns(&header, declared, options, &mut notes)?;
         if !options.keep_totals {
-            totals::refuse(|| rows.iter().map_while(Result::ok), options)?;
+            totals::refuse(|| rows.with_skipped().map_while(Result::ok), options)?;
         }
         let mut count = 0;
         let id_index = columns.iter().find(|column| column.name == "_id").map(|column| column.index);

@@ -1,45 +1,36 @@
 //! Finds rows of totals, which would count everything twice if they became documents.
 
+use std::collections::BTreeSet;
+
 use super::{
     display_text,
     numbers::{self, DecimalMark},
     options::ReadOptions,
     records::Record,
     refused::RefusedLines,
+    subtotals::{CONVINCING_SUM, Groups, Label, TOLERANCE, is_amount, means_total},
 };
-use crate::syntax::pattern;
 
 /// So many amounts rarely add up to the next by chance, as 1 and 2 do.
 const CONVINCING_ADDENDS: usize = 3;
-/// A sum of this size is no coincidence, whatever the other columns have.
-const CONVINCING_SUM: f64 = 50.0;
-/// The relative error of a sum of floats.
-const TOLERANCE: f64 = 1e-9;
 
-/// Errors: the table has rows of totals. `rows` iterates over its rows.
+/// Errors: the table has rows of totals. `rows` includes the skipped rows, since a skipped subtotal still ends its group.
 pub(super) fn refuse<'t, I: Iterator<Item = Record<'t>>>(
     rows: impl Fn() -> I,
     options: &ReadOptions,
 ) -> Result<(), String> {
-    let mut totals = Vec::new();
-    let mut remaining = rows().enumerate().peekable();
-    while let Some((index, row)) = remaining.next() {
-        let is_labelled = || has_label(&row) && has_amounts(&row, 0);
-        let is_sum = || has_amounts(&row, 1) && adds_up(&row, &rows);
-        let is_first = index == 0;
-        let is_last = remaining.peek().is_none();
-        let is_total = match (is_first, is_last) {
-            (true, true) => false,
-            (true, false) => is_labelled() || is_sum(),
-            (false, false) => is_labelled(),
-            (false, true) => has_label(&row) || is_sum(),
-        };
-        if is_total {
-            totals.push(row);
-        }
+    let skipped: BTreeSet<u64> = options.skip_lines.iter().copied().collect();
+    let kept = || rows().filter(|row| !skipped.contains(&row.line));
+    if kept().nth(1).is_none() {
+        return Ok(());
     }
-    let Some(first) = totals.first() else { return Ok(()) };
-    let lines: RefusedLines = totals.iter().map(|row| row.line).collect();
+    let mut totals = labelled_totals(&rows);
+    totals.retain(|line| !skipped.contains(line));
+    totals.extend(kept().last().filter(has_label).map(|row| row.line));
+    let sums = sums_at_ends(|| kept().filter(|row| !totals.contains(&row.line)));
+    totals.extend(sums);
+    let Some(first) = totals.first().and_then(|line| kept().find(|row| row.line == *line)) else { return Ok(()) };
+    let lines: RefusedLines = totals.into_iter().collect();
     Err(format!(
         "line {}, which begins with {}, looks like a row of totals: {} to leave totals out, or set {} if it is data",
         first.line,
@@ -49,17 +40,43 @@ pub(super) fn refuse<'t, I: Iterator<Item = Record<'t>>>(
     ))
 }
 
+/// The lines with a label that the numbers above bear out, or with a plain label and only amounts.
+fn labelled_totals<'t, I: Iterator<Item = Record<'t>>>(rows: &impl Fn() -> I) -> BTreeSet<u64> {
+    let mut totals = BTreeSet::new();
+    // Most tables have no label, and their numbers need not be parsed.
+    if rows().all(|row| Label::of(&row).is_none()) {
+        return totals;
+    }
+    let mut readings = [DecimalMark::Point, DecimalMark::Comma].map(Groups::new);
+    let mut above: Option<Record<'t>> = None;
+    for row in rows() {
+        let proven = Label::of(&row)
+            .zip(above.as_ref())
+            .and_then(|(label, above)| readings.iter().filter_map(|groups| groups.level_of(&row, label, above)).min());
+        let is_plain = has_label(&row) && has_amounts(&row, 0);
+        if let Some(level) = proven.or(is_plain.then_some(0)) {
+            readings.iter_mut().for_each(|groups| groups.close(level));
+            totals.insert(row.line);
+        } else {
+            readings.iter_mut().for_each(|groups| groups.add(&row));
+            above = Some(row);
+        }
+    }
+    totals
+}
+
+/// The lines of the first and the last row, if they have the sums of the others, whatever their label.
+fn sums_at_ends<'t, I: Iterator<Item = Record<'t>>>(rows: impl Fn() -> I) -> Vec<u64> {
+    let ends = rows().take(1).chain(rows().last());
+    ends.filter(|row| has_amounts(row, 1) && adds_up(row, &rows)).map(|row| row.line).collect()
+}
+
 fn has_label(row: &Record) -> bool {
-    let label = pattern!(concat!(
-        r"(?i)^((grand |sub-?)?totals?|sum|(zwischen|gesamt)?summe|gesamt(ergebnis)?|insgesamt|total général|total general",
-        r"|totale|totaal|suma|summa|razem|celkem|toplam|итого|всего|合计|合計|总计|総計|합계)( [0-9]{4})?:?$"
-    ));
-    row.filled().next().is_some_and(|first| label.is_match(first))
+    row.filled().next().is_some_and(means_total)
 }
 
 /// Whether a row has amounts, and at most `max_texts` other cells after its label.
 fn has_amounts(row: &Record, max_texts: usize) -> bool {
-    let is_amount = |cell: &str| numbers::looks_numeric(cell) || numbers::looks_like_amount(cell);
     row.filled().any(is_amount) && row.filled().skip(1).filter(|cell| !is_amount(cell)).count() <= max_texts
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{
-    display_text,
+    dates, display_text,
     numbers::{self, DecimalMark},
     options::ReadOptions,
     records::Record,
@@ -30,9 +30,13 @@ pub(super) fn refuse<'t, I: Iterator<Item = Record<'t>>>(
     let sums = sums_at_ends(|| kept().filter(|row| !totals.contains(&row.line)));
     totals.extend(sums);
     let Some(first) = totals.first().and_then(|line| kept().find(|row| row.line == *line)) else { return Ok(()) };
+    let last = kept().filter(|row| !may_be_footer(row)).last().map(|row| row.line).filter(|line| totals.contains(line));
+    let footer: Vec<u64> = kept().map(|row| row.line).filter(|line| last.is_some_and(|last| *line > last)).collect();
+    let left_out = if footer.is_empty() { "totals" } else { "totals and the footer" };
+    totals.extend(footer);
     let lines: RefusedLines = totals.into_iter().collect();
     Err(format!(
-        "line {}, which begins with {}, looks like a row of totals: {} to leave totals out, or set {} if it is data",
+        "line {}, which begins with {}, looks like a row of totals: {} to leave {left_out} out, or set {} if it is data",
         first.line,
         display_text(first.filled().next().unwrap_or_default()),
         lines.setting(options),
@@ -65,10 +69,15 @@ fn labelled_totals<'t, I: Iterator<Item = Record<'t>>>(rows: &impl Fn() -> I) ->
     totals
 }
 
-/// The lines of the first and the last row, if they have the sums of the others, whatever their label.
+/// The lines of the first row and of the last before any footer, if they have the sums of the others, whatever their label.
 fn sums_at_ends<'t, I: Iterator<Item = Record<'t>>>(rows: impl Fn() -> I) -> Vec<u64> {
-    let ends = rows().take(1).chain(rows().last());
+    let ends = rows().take(1).chain(rows().filter(|row| !may_be_footer(row)).last());
     ends.filter(|row| has_amounts(row, 1) && adds_up(row, &rows)).map(|row| row.line).collect()
+}
+
+/// Whether a row is like `Generated on,31.01.2026`: a text or two, and no amount.
+fn may_be_footer(row: &Record) -> bool {
+    row.filled().count() <= 2 && row.filled().all(|cell| !is_amount(cell) || dates::looks_local(cell))
 }
 
 fn has_label(row: &Record) -> bool {

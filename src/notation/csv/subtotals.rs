@@ -1,4 +1,4 @@
-//! Recognises a row such as `East Total` by its label and by the numbers above it.
+//! Recognises a row such as `East Total` or `Average` by its label and by the numbers above it.
 //!
 //! The label alone proves nothing, since a firm may be named `Total Energies`. Running sums make the comparison one pass.
 
@@ -12,7 +12,7 @@ use crate::syntax::pattern;
 pub(super) const CONVINCING_SUM: f64 = 50.0;
 /// The relative error of a sum of floats.
 pub(super) const TOLERANCE: f64 = 1e-9;
-/// Up to this, a sum may be a coincidence: the third of the row numbers is the sum of the first two.
+/// Up to this, a whole sum may be a coincidence: the third of the row numbers is the sum of the first two.
 const TRIVIAL_SUM: f64 = 3.0;
 /// Rounding errors mostly cancel out, so a sum is allowed those of only so many addends.
 const ROUNDED_ADDENDS: u32 = 10;
@@ -32,6 +32,13 @@ pub(super) fn means_total(text: &str) -> bool {
     label.is_match(text)
 }
 
+/// What a row says about its group.
+#[derive(Clone, Copy)]
+enum Aggregate {
+    Sum,
+    Average,
+}
+
 /// Where a label has its telling word.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Placement {
@@ -43,6 +50,7 @@ enum Placement {
 /// A cell before the amounts of a row, with a word such as "total".
 #[derive(Clone, Copy)]
 pub(super) struct Label {
+    aggregate: Aggregate,
     placement: Placement,
 }
 
@@ -58,7 +66,13 @@ impl Label {
     fn of_word(word: &str, placement: Placement) -> Option<Self> {
         let is_sum =
             means_total(word) || pattern!(r"(?i)^(ergebnis|sous-total|итог|小计|小計|汇总|集計)$").is_match(word);
-        is_sum.then_some(Self { placement })
+        if is_sum {
+            return Some(Self { aggregate: Aggregate::Sum, placement });
+        }
+        let average = pattern!(
+            r"(?i)^(averages?|avg\.?|mean|durchschnitt|mittelwert|moyenne|promedio|m[eé]dia|gemiddelde|średnia|среднее|平均值?):?$"
+        );
+        average.is_match(word).then_some(Self { aggregate: Aggregate::Average, placement })
     }
 }
 
@@ -110,7 +124,21 @@ impl Groups {
                 if tally.count == 1 {
                     return is_set_apart && all_match;
                 }
-                amount.is_large() || two_of([is_set_apart, all_match, amount.value.abs() > TRIVIAL_SUM])
+                match label.aggregate {
+                    Aggregate::Sum => {
+                        amount.is_large()
+                            || two_of([
+                                is_set_apart,
+                                all_match,
+                                amount.has_fraction || amount.value.abs() > TRIVIAL_SUM,
+                            ])
+                    }
+                    Aggregate::Average => {
+                        // Data often equals the average of a constant column, or of small whole numbers.
+                        let is_precise = tally.varies && (amount.has_fraction || amount.is_large());
+                        two_of([is_set_apart || label.placement == Placement::Alone, all_match, is_precise])
+                    }
+                }
             })
         })
     }
@@ -157,10 +185,14 @@ impl Amount {
 struct Tally {
     sum: f64,
     count: u32,
+    last: Option<f64>,
+    /// Whether they are not all equal.
+    varies: bool,
 }
 
 impl Tally {
     fn add(&mut self, value: f64) {
+        self.varies |= self.last.replace(value).is_some_and(|last| last != value);
         self.sum += value;
         self.count = self.count.saturating_add(1);
     }
@@ -171,6 +203,10 @@ impl Tally {
             |actual: f64, rounding: f64| (actual - stated.value).abs() <= rounding + stated.value.abs() * TOLERANCE;
         let may_be_rounded = stated.has_fraction || (stated.is_large() && label.placement == Placement::Last);
         let rounded_addends = if may_be_rounded { self.count.min(ROUNDED_ADDENDS) } else { 0 };
-        self.count > 0 && is_near(self.sum, stated.rounding * f64::from(rounded_addends))
+        match label.aggregate {
+            _ if self.count == 0 => false,
+            Aggregate::Sum => is_near(self.sum, stated.rounding * f64::from(rounded_addends)),
+            Aggregate::Average => is_near(self.sum / f64::from(self.count), stated.rounding),
+        }
     }
 }

@@ -22,7 +22,7 @@ pub(crate) struct TableOptions {
     /// Lines that are no data, such as units and totals
     #[arg(long, value_name = "N,...", value_delimiter = ',')]
     skip_lines: Vec<u64>,
-    /// Import rows that look like totals
+    /// Import rows that look like totals or repeat the header
     #[arg(long)]
     keep_totals: bool,
     /// Cell that means null, such as n/a; may be repeated

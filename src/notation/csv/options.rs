@@ -21,7 +21,7 @@ pub struct ReadOptions {
     pub header_line: Option<u64>,
     /// The lines in which rows begin that are no data, such as units and totals.
     pub skip_lines: Vec<u64>,
-    /// Whether rows that look like totals are data.
+    /// Whether rows that look like totals, or repeat the header, are data.
     pub keep_totals: bool,
     /// The cells that mean null, besides `null`.
     pub nulls: Arc<[String]>,

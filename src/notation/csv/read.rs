@@ -36,6 +36,8 @@ pub struct Sheet<'o> {
 
 struct Header {
     line: u64,
+    /// The cells that are not empty, as the file has them.
+    cells: Vec<String>,
     /// The name of each column up to the last that has one.
     titles: Vec<Option<String>>,
     /// Whether the first column only numbers the rows.
@@ -43,6 +45,24 @@ struct Header {
 }
 
 impl Header {
+    /// Errors: a row repeats the header, as where files were concatenated.
+    fn refuse_repetition(&self, rows: &Rows, options: &ReadOptions) -> Result<(), String> {
+        let repeats = |row: &Record| {
+            // The byte order mark of a later file stays in its first cell, and so do the quotes after it.
+            let cells =
+                row.filled().map(|cell| cell.strip_prefix('\u{feff}').map_or(cell, |rest| rest.trim_matches('"')));
+            cells.filter(|cell| !cell.is_empty()).eq(self.cells.iter().map(String::as_str))
+        };
+        let Some(line) = rows.iter().map_while(Result::ok).find(repeats).map(|row| row.line) else {
+            return Ok(());
+        };
+        Err(format!(
+            "line {line} repeats the header: {} to leave repeated headers out, or set {} if it is data",
+            rows.lines_where(repeats).setting(options),
+            options.names.keep_totals,
+        ))
+    }
+
     /// pandas and R write the index of a data frame as a first column without a name. Returns a note if the table has one.
     fn find_index(&mut self, rows: &Rows) -> Option<String> {
         let labels = || rows.iter().map_while(Result::ok).filter_map(|row| row.cells.into_iter().next());
@@ -106,12 +126,13 @@ impl<'o> Sheet<'o> {
         let separator = options.separator.map_or_else(|| layout::separator(&text, limits), |separator| separator.0);
         let Record { line, cells, end } = layout::header(&text, separator, options, &mut notes)?;
         let title = |cell: &str| (!cell.is_empty()).then(|| escape::unmark(&escape::unmark_inside(cell)).into());
-        let mut titles: Vec<Option<String>> = cells.into_iter().map(|cell| title(&cell)).collect();
+        let mut titles: Vec<Option<String>> = cells.iter().map(|cell| title(cell)).collect();
+        let cells: Vec<String> = cells.into_iter().filter(|cell| !cell.is_empty()).map(String::from).collect();
         while titles.pop_if(|title| title.is_none()).is_some() {}
         let skipped_lines = options.skip_lines.iter().copied().collect();
         let rows = Rows { text, separator, position: end, limits, skipped_lines };
         rows.check_skipped_lines(options.names.skip_lines)?;
-        let mut header = Header { line, titles, has_row_numbers: false };
+        let mut header = Header { line, cells, titles, has_row_numbers: false };
         notes.extend(header.find_index(&rows));
         Ok(Self { options, rows, header, notes })
     }
@@ -134,6 +155,7 @@ impl<'o> Sheet<'o> {
         let Self { options, rows, header, mut notes } = self;
         let mut columns = columns(&header, declared, options, &mut notes)?;
         if !options.keep_totals {
+            header.refuse_repetition(&rows, options)?;
             totals::refuse(|| rows.with_skipped().map_while(Result::ok), options)?;
         }
         let mut count = 0;

@@ -19,7 +19,7 @@ use super::{
     options::{OptionNames, ReadOptions},
     paths::{self, Step},
     refused::RefusedLines,
-    stored::{FieldPath, StoredType, StoredTypes},
+    stored::{FieldPath, Parent, StoredType, StoredTypes},
 };
 use crate::syntax::quote;
 
@@ -133,6 +133,10 @@ pub(super) struct Column {
     pub(super) path: Vec<Step>,
     /// Its field, unless the schema declares that.
     pub(super) undeclared_field: Option<FieldPath>,
+    /// The objects and lists that its field is in, unless the schema declares them.
+    pub(super) undeclared_parents: Vec<Parent>,
+    /// Why it can have no value: a parent is stored with another type.
+    parent_conflict: Option<String>,
     kind: Type,
     /// The type that its values must keep.
     stored: Option<StoredType>,
@@ -174,6 +178,7 @@ impl Column {
         path: Vec<Step>,
         kind: Type,
         undeclared_field: Option<FieldPath>,
+        undeclared_parents: Vec<Parent>,
         options: &ReadOptions,
     ) -> Self {
         Self {
@@ -181,6 +186,8 @@ impl Column {
             path,
             name,
             undeclared_field,
+            undeclared_parents,
+            parent_conflict: None,
             kind,
             stored: None,
             decimal: Evidence { proven: options.decimal, ..Evidence::new() },
@@ -289,6 +296,8 @@ impl Column {
         let with_texts = columns.iter().filter(|column| column.first_text.is_some());
         let text_lists: HashSet<String> = with_texts.filter_map(|column| paths::element_name(&column.path)).collect();
         for column in columns.iter_mut() {
+            column.parent_conflict =
+                column.undeclared_parents.iter().find_map(|parent| parent_conflict(parent, stored));
             let stored = column.undeclared_field.as_ref().and_then(|field| stored.get(&field.name));
             column.stored = stored.copied().filter(|stored| *stored != StoredType::Mixed);
             notes.extend(column.decide_type(&text_lists, options)?);
@@ -399,8 +408,15 @@ impl Column {
         self.decimal = Evidence::new();
     }
 
+    /// The types that it gives to undeclared fields, by their names.
+    pub(super) fn new_types(&self) -> impl Iterator<Item = (&String, StoredType)> {
+        let parents: &[Parent] = if self.is_empty { &[] } else { &self.undeclared_parents };
+        let own = self.undeclared_field.as_ref().map(|field| &field.name).zip(self.stored_type());
+        parents.iter().map(|parent| (&parent.field.name, parent.kind)).chain(own)
+    }
+
     /// The type that its field gets; `None` if no cell shows one.
-    pub(super) fn stored_type(&self) -> Option<StoredType> {
+    fn stored_type(&self) -> Option<StoredType> {
         match self.kind {
             _ if !self.has_values => None,
             Type::Any if self.has_marks => Some(StoredType::Mixed),
@@ -493,6 +509,9 @@ impl Column {
             text if self.is_null(text) => "null".into(),
             _ => self.convert(&cell).map_err(|reason| self.describe(line, &cell, &reason))?,
         };
+        if let Some(reason) = &self.parent_conflict {
+            return Err(self.describe(line, &cell, reason));
+        }
         match (self.stored, StoredType::of(&json)) {
             (Some(stored), Some(kind)) if stored.and(kind) == StoredType::Mixed => {
                 Err(self.describe(line, &cell, &changes_stored_type(stored)))
@@ -557,6 +576,18 @@ fn changes_stored_type(stored: StoredType) -> String {
          migration, or declare the field in the schema",
         stored.plural()
     )
+}
+
+/// Why a column cannot fill a field within `parent`, and the ways forward; `None` if it can.
+fn parent_conflict(parent: &Parent, stored: &StoredTypes) -> Option<String> {
+    let kind = stored.get(&parent.field.name).filter(|kind| **kind != parent.kind && **kind != StoredType::Mixed)?;
+    Some(format!(
+        "would put {} into the field {}, which holds {} so far: rename the column, or convert the stored documents with a \
+         migration, or declare the field in the schema",
+        parent.kind.plural(),
+        display_text(&parent.field.name),
+        kind.plural()
+    ))
 }
 
 fn unanimous<T: PartialEq>(mut votes: impl Iterator<Item = T>) -> Option<T> {

@@ -13,7 +13,7 @@ use super::{
     paths::{self, Step},
     records::{Position, Record, Records},
     refused::RefusedLines,
-    stored::{FieldPath, StoredTypes},
+    stored::{FieldPath, Parent, StoredTypes},
     totals,
 };
 use crate::{
@@ -145,7 +145,14 @@ impl<'o> Sheet<'o> {
     /// The fields whose types the schema leaves open, so that the stored documents decide them. Errors: the header is invalid.
     pub fn undeclared_fields(&self, declared: &Types) -> Result<Vec<FieldPath>, String> {
         let columns = columns(&self.header, declared, self.options, &mut Vec::new())?;
-        Ok(columns.into_iter().filter_map(|column| column.undeclared_field).collect())
+        let mut fields: Vec<FieldPath> = Vec::new();
+        for column in columns {
+            fields.extend(column.undeclared_parents.into_iter().map(|parent| parent.field));
+            fields.extend(column.undeclared_field);
+        }
+        let mut seen = HashSet::new();
+        fields.retain(|field| seen.insert(field.name.clone()));
+        Ok(fields)
     }
 
     /// Decides the types of the columns, and checks all rows. Adds the types of new fields to `stored`, for the next file.
@@ -184,10 +191,12 @@ impl<'o> Sheet<'o> {
                 return Err(format!("has more than {max_mib} MiB of documents: split it, or import it with the CLI"));
             }
         }
-        for column in &columns {
-            if let (Some(field), Some(kind)) = (&column.undeclared_field, column.stored_type()) {
-                stored.entry(field.name.clone()).or_insert(kind);
-            }
+        let mut new_types = StoredTypes::new();
+        for (name, kind) in columns.iter().flat_map(Column::new_types) {
+            new_types.entry(name.clone()).and_modify(|other| *other = other.and(kind)).or_insert(kind);
+        }
+        for (name, kind) in new_types {
+            stored.entry(name).or_insert(kind);
         }
         Ok(Reader { rows, columns, count, notes })
     }
@@ -268,7 +277,9 @@ fn columns(
         let declared_kind = declared.get(name).or_else(in_list);
         let kind = *chosen.get(title).copied().or(declared_kind).unwrap_or(&Type::Any);
         let undeclared_field = FieldPath::new(&path).filter(|_| declared_kind.is_none());
-        columns.push(Column::new(index, name.clone(), path, kind, undeclared_field, options));
+        let mut undeclared_parents = Parent::all(&path);
+        undeclared_parents.retain(|parent| declared_kind.is_none() && !declared.contains_key(&parent.field.name));
+        columns.push(Column::new(index, name.clone(), path, kind, undeclared_field, undeclared_parents, options));
     }
     Ok(columns)
 }

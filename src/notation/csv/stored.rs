@@ -98,6 +98,26 @@ impl FieldPath {
     }
 }
 
+/// An object or a list that the field of a column is in: `a` for the columns `a.b` and `a[0]`.
+pub(super) struct Parent {
+    pub(super) field: FieldPath,
+    pub(super) kind: StoredType,
+}
+
+impl Parent {
+    /// Those that a path leads through, from the outermost.
+    pub(super) fn all(path: &[Step]) -> Vec<Self> {
+        let parent = |(depth, step): (usize, &Step)| {
+            let kind = match step {
+                Step::Name(_) => StoredType::Object,
+                Step::Index(_) => StoredType::List,
+            };
+            Some(Self { field: FieldPath::new(path.get(..depth)?)?, kind })
+        };
+        path.iter().enumerate().skip(1).filter_map(parent).collect()
+    }
+}
+
 /// A member of an object, or an element of a list.
 fn part<'j>(json: &'j str, step: &str) -> Option<&'j str> {
     if let Some(members) = members(json) {

@@ -141,6 +141,10 @@ fn the_first_of_two_files_sets_the_types_of_the_second() {
     next("sku,n,note\n0042,1,null").unwrap();
     assert_eq!(next("sku,n,note\n1200,2,3").unwrap(), [r#"{"sku":"1200","n":2,"note":3}"#]);
     assert!(next("sku,n\n1,few").unwrap_err().contains("holds numbers so far"));
+    assert!(next("sku.part\nx").unwrap_err().contains("holds text so far"));
+    next("size.cm,tags[0]\n1,red").unwrap();
+    assert!(next("size\nlarge").unwrap_err().contains("holds objects so far"));
+    assert!(next("tags\nred").unwrap_err().contains("holds lists so far"));
 }
 
 #[test]

@@ -2,21 +2,29 @@
 //
 // A struct may lack fields of the stored value, and may write its numbers and times differently. So its JSON before and after the
 // edit is compared, and only the differences are applied to the stored text.
+//
+// List elements have no identity, so they are matched by their content. Where a wrong match would move or lose a field that the
+// struct lacks, the write is refused. src/client/write_back.rs has the same rules.
 
 package meshstore
 
 import (
 	"bytes"
 	"encoding/json"
+	"hash/maphash"
 	"reflect"
+	"sort"
+	"strconv"
 	"strings"
 )
 
 // maxSafeInteger is the largest integer whose neighbours a float64 can tell from it.
 const maxSafeInteger = 1<<53 - 1
 
-// maxComparisons is how many pairs of list elements are compared in search of an edited one that has moved.
-const maxComparisons = 10_000
+// blanks are values that unrelated list elements often share, so that they identify none.
+var blanks = map[string]bool{"null": true, "false": true, `""`: true, "[]": true, "{}": true}
+
+var fieldSeed = maphash.MakeSeed()
 
 func encodeJSON(field string, value any) ([]byte, error) {
 	encoded, err := json.Marshal(value)
@@ -101,7 +109,7 @@ func writeBack(kind reflect.Type, stored, after []byte) ([]byte, error) {
 	merged := m.merge(stored, before, after)
 	if m.orphan != "" {
 		return nil, errorf(ErrRefused, "an element of a list has the field %q, which the struct lacks, and it is unclear whether the "+
-			"element was edited or replaced; add the field to the struct, or use Put", m.orphan)
+			"element was edited, moved or replaced; add the field to the struct, or use Put", m.orphan)
 	}
 	return merged, nil
 }
@@ -109,7 +117,7 @@ func writeBack(kind reflect.Type, stored, after []byte) ([]byte, error) {
 type merger struct {
 	// extra names a stored member that the type does not write, and that is not null.
 	extra string
-	// orphan names an extra of a list element that may have been edited, but that no new element resembles.
+	// orphan names an extra of a list element that cannot be matched with certainty.
 	orphan string
 }
 
@@ -175,13 +183,26 @@ func (m *merger) mergeObjects(stored, before, after map[string]json.RawMessage) 
 
 // mergeLists merges each new element with the old one that it comes from.
 func (m *merger) mergeLists(stored, before, after []json.RawMessage) []json.RawMessage {
-	origins, gone := matchEqual(before, after)
-	matchEdited(before, after, origins, gone)
-	for old := range gone {
+	refuseIfExtra := func(old int) {
 		var search merger
 		search.merge(stored[old], before[old], before[old])
-		if search.extra != "" && len(origins) < len(after) {
+		if m.orphan == "" {
 			m.orphan = search.extra
+		}
+	}
+	groups := groupEqual(before, after)
+	origins := matchEqual(groups)
+	isInOrder := keepsOrder(origins, len(after))
+	for _, group := range groups {
+		if group.isAmbiguous(stored, isInOrder) {
+			for _, old := range group.before {
+				refuseIfExtra(old)
+			}
+		}
+	}
+	if len(origins) < len(after) {
+		for _, old := range matchEdited(before, after, origins) {
+			refuseIfExtra(old)
 		}
 	}
 	for i, old := range origins {
@@ -190,81 +211,243 @@ func (m *merger) mergeLists(stored, before, after []json.RawMessage) []json.RawM
 	return after
 }
 
-// matchEqual returns the old position of each element that is unchanged, even if it has moved, and the old positions left over.
-func matchEqual(before, after []json.RawMessage) (origins map[int]int, gone map[int]bool) {
-	origins, gone = map[int]int{}, map[int]bool{}
-	positions := map[string][]int{}
-	for i, element := range before {
-		if len(before) == len(after) && bytes.Equal(element, after[i]) {
-			origins[i] = i
-		} else {
-			gone[i] = true
-			positions[string(element)] = append(positions[string(element)], i)
-		}
-	}
-	for i, element := range after {
-		_, isMatched := origins[i]
-		if free := positions[string(element)]; len(free) > 0 && !isMatched {
-			origins[i], positions[string(element)] = free[0], free[1:]
-			delete(gone, free[0])
-		}
-	}
-	return origins, gone
+// equalElements holds the positions of elements that are equal as far as the struct can see, in ascending order.
+type equalElements struct{ before, after []int }
+
+func (e *equalElements) isInPlace(position int) bool {
+	return hasPosition(e.before, position) && hasPosition(e.after, position)
 }
 
-// matchEdited matches each remaining element with one that it resembles, if that is at its position or is the only candidate.
-func matchEdited(before, after []json.RawMessage, origins map[int]int, gone map[int]bool) {
-	isEdit := func(old, i int) bool { return resembles(before[old], after[i], old == i && len(before) == len(after)) }
-	var unmatched []int
-	for i := range after {
-		if _, isMatched := origins[i]; isMatched {
-			continue
+// isAmbiguous reports whether it is unclear which element is which. isInOrder says that the list's unchanged elements kept their
+// order.
+func (e *equalElements) isAmbiguous(stored []json.RawMessage, isInOrder bool) bool {
+	isInPlace, isInterchangeable := true, len(e.after) <= len(e.before)
+	for _, old := range e.before {
+		isInPlace = isInPlace && e.isInPlace(old)
+		isInterchangeable = isInterchangeable && bytes.Equal(stored[old], stored[e.before[0]])
+	}
+	isShifted := isInOrder && len(e.after) == len(e.before)
+	return len(e.after) > 0 && !isInPlace && !isInterchangeable && !isShifted
+}
+
+func hasPosition(sorted []int, position int) bool {
+	i := sort.SearchInts(sorted, position)
+	return i < len(sorted) && sorted[i] == position
+}
+
+func groupEqual(before, after []json.RawMessage) map[string]*equalElements {
+	groups := map[string]*equalElements{}
+	for i, element := range before {
+		if groups[string(element)] == nil {
+			groups[string(element)] = &equalElements{}
 		}
-		if len(before) == len(after) && gone[i] && isEdit(i, i) {
-			origins[i] = i
-			delete(gone, i)
-		} else {
-			unmatched = append(unmatched, i)
+		group := groups[string(element)]
+		group.before = append(group.before, i)
+	}
+	for i, element := range after {
+		if group := groups[string(element)]; group != nil {
+			group.after = append(group.after, i)
 		}
 	}
-	if len(gone)*len(unmatched) > maxComparisons {
-		return
-	}
-	sources, edits := map[int][]int{}, map[int]int{}
-	for _, i := range unmatched {
-		for old := range gone {
-			if isEdit(old, i) {
-				sources[i] = append(sources[i], old)
-				edits[old]++
+	return groups
+}
+
+// matchEqual returns the old position of each unchanged element, by its new position.
+func matchEqual(groups map[string]*equalElements) map[int]int {
+	origins := map[int]int{}
+	for _, group := range groups {
+		stays := func(position int) bool { return len(group.before) != len(group.after) && group.isInPlace(position) }
+		var free []int
+		for _, old := range group.before {
+			if !stays(old) {
+				free = append(free, old)
+			}
+		}
+		for _, i := range group.after {
+			if stays(i) {
+				origins[i] = i
+			} else if len(free) > 0 {
+				origins[i], free = free[0], free[1:]
 			}
 		}
 	}
-	for i, candidates := range sources {
-		if old := candidates[0]; len(candidates) == 1 && edits[old] == 1 {
-			origins[i] = old
-			delete(gone, old)
-		}
-	}
+	return origins
 }
 
-// resembles reports whether an element looks like an edit of another: an object that differs in one member, or in fewer than half
-// of them. Unless it is in the other's place, it must have a member in common with it.
-func resembles(old, edited json.RawMessage, isInPlace bool) bool {
-	objects, ok := decodeAll[map[string]json.RawMessage](old, edited)
-	if !ok {
-		return isInPlace
-	}
-	isEqual := map[string]bool{}
-	for _, object := range objects {
-		for name := range object {
-			isEqual[name] = bytes.Equal(objects[0][name], objects[1][name])
+func keepsOrder(origins map[int]int, length int) bool {
+	var positions []int
+	for i := 0; i < length; i++ {
+		if old, ok := origins[i]; ok {
+			positions = append(positions, old)
 		}
 	}
-	changed := 0
-	for _, equal := range isEqual {
-		if !equal {
-			changed++
+	return sort.IntsAreSorted(positions)
+}
+
+// matchEdited adds the origins of the elements that equal no old one. It returns the old positions whose fate is uncertain.
+//
+// An edit is certain if it is in place, one field differs, the others are those of no other old element, and neither version is
+// as close to another changed element.
+func matchEdited(before, after []json.RawMessage, origins map[int]int) (uncertain []int) {
+	matched := map[int]bool{}
+	for _, old := range origins {
+		matched[old] = true
+	}
+	isGone := func(old int) bool { return old < len(before) && !matched[old] }
+	hasAppeared := func(i int) bool { _, ok := origins[i]; return !ok }
+	olds, news := fieldsOfAll(before), fieldsOfAll(after)
+	oldIndex := indexElements(olds, func(int) bool { return true })
+	goneIndex, appearedIndex := indexElements(olds, isGone), indexElements(news, hasAppeared)
+	for i, edited := range news {
+		if !isGone(i) || !hasAppeared(i) {
+			continue
+		}
+		field, ok := olds[i].editedField(edited)
+		if ok && oldIndex.hasOnly(i, olds[i].hashWithout(field)) &&
+			goneIndex.hasOnly(i, edited.keys()...) && appearedIndex.hasOnly(i, olds[i].keys()...) {
+			origins[i], matched[i] = i, true
 		}
 	}
-	return changed <= 1 && (isInPlace || changed < len(isEqual)) || 2*changed < len(isEqual)
+	if len(origins) == len(after) {
+		return nil
+	}
+	for old := range before {
+		if isGone(old) {
+			uncertain = append(uncertain, old)
+		}
+	}
+	// Unless the write is refused, these elements have no extras, and a match only keeps the text of equal values.
+	for i, edited := range news {
+		if !hasAppeared(i) {
+			continue
+		}
+		if isGone(i) && olds[i].sharesMostWith(edited) {
+			origins[i] = i
+		}
+		for _, key := range edited.keys() {
+			if similar := goneIndex[key]; hasPosition(similar, i) {
+				origins[i] = i
+				break
+			} else if len(similar) > 0 && isGone(similar[0]) {
+				origins[i] = similar[0]
+			}
+		}
+	}
+	return uncertain
+}
+
+// elementFields are the fields of a list element, for finding the elements that differ from it in one field.
+type elementFields struct {
+	values map[string]json.RawMessage
+	// hash is the hash of all fields. It is a sum, so that one field can be taken out.
+	hash uint64
+}
+
+func fieldsOfAll(elements []json.RawMessage) []elementFields {
+	all := make([]elementFields, len(elements))
+	for i, element := range elements {
+		all[i].values = fieldValues(element)
+		for name := range all[i].values {
+			all[i].hash += all[i].hashField(name)
+		}
+	}
+	return all
+}
+
+// fieldValues returns the members of an object or the items of a list. A wrapper with only one has those of its content.
+func fieldValues(element json.RawMessage) map[string]json.RawMessage {
+	values := map[string]json.RawMessage{}
+	if objects, ok := decodeAll[map[string]json.RawMessage](element); ok {
+		values = objects[0]
+	} else if lists, ok := decodeAll[[]json.RawMessage](element); ok {
+		for i, item := range lists[0] {
+			values[strconv.Itoa(i)] = item
+		}
+	}
+	if len(values) != 1 {
+		return values
+	}
+	unwrapped := map[string]json.RawMessage{}
+	for wrapper, content := range values {
+		for name, value := range fieldValues(content) {
+			unwrapped[wrapper+"."+name] = value
+		}
+	}
+	return unwrapped
+}
+
+func (f elementFields) hashField(name string) uint64 {
+	if f.values[name] == nil {
+		return 0
+	}
+	return maphash.String(fieldSeed, name+"\x00"+string(f.values[name]))
+}
+
+func (f elementFields) hashWithout(name string) uint64 {
+	return f.hash - f.hashField(name)
+}
+
+// keys returns hashes of which elements that differ in one field have one in common, in the order of the fields' names.
+func (f elementFields) keys() (keys []uint64) {
+	var names []string
+	for name := range f.values {
+		names = append(names, name)
+	}
+	sort.Strings(names)
+	for _, name := range names {
+		keys = append(keys, f.hashWithout(name))
+	}
+	return append(keys, f.hash)
+}
+
+func (f elementFields) sharesMostWith(other elementFields) bool {
+	shared := 0
+	for name, value := range f.values {
+		if bytes.Equal(value, other.values[name]) {
+			shared++
+		}
+	}
+	return 2*shared > len(f.values)
+}
+
+// editedField returns the field that differs, if it is the only one and not all of the others are blank.
+func (f elementFields) editedField(edited elementFields) (field string, ok bool) {
+	changed := map[string]bool{}
+	hasCommonValue := false
+	for _, values := range []map[string]json.RawMessage{f.values, edited.values} {
+		for name, value := range values {
+			if !bytes.Equal(f.values[name], edited.values[name]) {
+				field, changed[name] = name, true
+			} else if !blanks[string(value)] {
+				hasCommonValue = true
+			}
+		}
+	}
+	return field, len(changed) == 1 && hasCommonValue
+}
+
+// elementIndex holds the positions of elements by each of their keys.
+type elementIndex map[uint64][]int
+
+func indexElements(elements []elementFields, includes func(int) bool) elementIndex {
+	index := elementIndex{}
+	for i, element := range elements {
+		if includes(i) {
+			for _, key := range element.keys() {
+				index[key] = append(index[key], i)
+			}
+		}
+	}
+	return index
+}
+
+func (index elementIndex) hasOnly(position int, keys ...uint64) bool {
+	for _, key := range keys {
+		for _, other := range index[key] {
+			if other != position {
+				return false
+			}
+		}
+	}
+	return true
 }

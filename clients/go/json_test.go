@@ -1,6 +1,8 @@
 package meshstore_test
 
 import (
+	"encoding/json"
+	"strings"
 	"testing"
 
 	"meshstore"
@@ -49,8 +51,58 @@ func TestAListElementKeepsItsFieldsOnlyIfItIsRecognised(t *testing.T) {
 	ctx, config := Context(t), client.Config()
 	Must(config.Put(ctx, "c", []byte(`[{"Item":1,"Count":1,"note":"x"}]`)))(t)
 	Fails(t, ErrorOf(config.PutJSON(ctx, "c", []line{{7, 7}})), meshstore.ErrRefused, `"note"`)
-	Must(config.PutJSON(ctx, "c", []line{{7, 7}, {1, 2}}))(t)
-	Equal(t, string(Must(config.Get(ctx, "c"))(t).Value), `[{"Item":7,"Count":7},{"Count":2,"Item":1,"note":"x"}]`)
+	Must(config.PutJSON(ctx, "c", []line{{1, 2}, {7, 7}}))(t)
+	Equal(t, string(Must(config.Get(ctx, "c"))(t).Value), `[{"Count":2,"Item":1,"note":"x"},{"Item":7,"Count":7}]`)
+}
+
+func TestNoListElementGetsTheFieldsOfAnother(t *testing.T) {
+	type item struct{ Name, N string }
+	type wholeItem struct {
+		Name, N string
+		Extra   string `json:",omitempty"`
+	}
+	// "a1x b2" is two elements with a name, a number and, for the first, a field that item lacks.
+	list := func(short string) []byte {
+		var items []wholeItem
+		for _, word := range strings.Fields(short) {
+			items = append(items, wholeItem{word[:1], word[1:2], word[2:]})
+		}
+		return Must(json.Marshal(items))(t)
+	}
+	_, client := single(t)
+	ctx, config := Context(t), client.Config()
+	for _, c := range []struct{ stored, after, expected string }{
+		{"a1x b2y c3z", "c3 a1", "c3z a1x"},
+		{"a1x b2y", "c3 b2 a1", "c3 b2y a1x"},
+		{"a1x b1y", "a2 b1", "a2x b1y"},
+		{"a1x b1y", "a2 b2 c3", "a2x b2y c3"},
+		{"a1x a1y b2z", "c3 a1 a1 b2", "c3 a1x a1y b2z"},
+		{"a1x a1x", "a1", "a1x"},
+		{"a1x", "a1 a1", "a1x a1"},
+		{"a1 b2y", "b2 c1", "b2y c1"},
+		{"a1x b1y", "c1 b1", ""},
+		{"a1x b2y", "b2 c1", ""},
+		{"a1x b2y", "b1", ""},
+		{"a1x b2y", "b1 a2", ""},
+		{"a1x", "b1 a2", ""},
+		{"a1x a1y", "a1", ""},
+		{"a1 a1y", "a1", ""},
+		{"a1x a1y b2z", "b2 a1 a1", ""},
+	} {
+		Must(config.Put(ctx, "c", list(c.stored)))(t)
+		var after []item
+		Check(t, json.Unmarshal(list(c.after), &after))
+		err := ErrorOf(config.PutJSON(ctx, "c", after))
+		if c.expected == "" {
+			Fails(t, err, meshstore.ErrRefused, `"Extra"`)
+			c.expected = c.stored
+		} else {
+			Check(t, err)
+		}
+		var read []wholeItem
+		Check(t, Must(config.Get(ctx, "c"))(t).Decode(&read))
+		Equal(t, string(Must(json.Marshal(read))(t)), string(list(c.expected)))
+	}
 }
 
 func TestAMapKeepsLargeIntegers(t *testing.T) {

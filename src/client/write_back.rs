@@ -2,8 +2,14 @@
 //!
 //! A type may lack fields of the stored value, and may write its numbers and dates differently. So the type's JSON before and
 //! after the edit is compared, and only the differences are applied to the stored text.
+//!
+//! List elements have no identity, so they are matched by their content. Where a wrong match would move or lose a field that the
+//! type lacks, the write is refused. `clients/go/json.go` has the same rules.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::{DefaultHasher, Hash, Hasher},
+};
 
 use meshstore_api::{Error, Result, model::stored_json::Json};
 use serde::{Serialize, de::DeserializeOwned};
@@ -11,8 +17,8 @@ use serde_json::{Value, value::RawValue};
 
 type Members<'j> = BTreeMap<String, &'j RawValue>;
 
-/// How many pairs of list elements are compared in search of an edited one that has moved.
-const MAX_COMPARISONS: usize = 10_000;
+/// Values that unrelated elements often share, so that they identify none.
+const BLANKS: [&str; 5] = ["null", "false", "\"\"", "[]", "{}"];
 
 /// What becomes of a field that is not stored, and that still has the default of its type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +32,7 @@ pub enum Defaults {
 /// The text to store when `after`, the JSON of a typed value, replaces `stored`. `round_trip` reads a text as the type and writes
 /// it again; `None` if it does not fit. A stored value that does not fit was not read through the type, and is replaced whole.
 ///
-/// Errors: `Refused` if an element of a list has fields that the type lacks, and may have been either edited or replaced.
+/// Errors: `Refused` if an element of a list has fields that the type lacks, and it is unclear what has become of it.
 pub fn write_back(
     stored: &str,
     after: &str,
@@ -36,12 +42,7 @@ pub fn write_back(
     let Some(before) = round_trip(stored) else { return Ok(after.into()) };
     let mut merger = Merger::new(defaults);
     let merged = merger.merge(stored, &before, after);
-    if let Some(name) = &merger.orphan {
-        return Err(Error::Refused(format!(
-            "an element of a list has the field {name:?}, which the type lacks, and it is unclear whether the element was edited \
-             or replaced; add the field to the type, or write the value without a type"
-        )));
-    }
+    merger.check_orphan()?;
     if merged == after {
         return Ok(merged);
     }
@@ -50,17 +51,28 @@ pub fn write_back(
     if reads_correctly(&merged) {
         return Ok(merged);
     }
-    // Some of the extra members are aliases of the type's fields. They give way to the fields, and all others are kept.
-    merger.defaults = Defaults::Write;
-    merger.merge(stored, &before, after);
-    merger.dropped = merger.extras.clone();
-    for name in merger.extras.clone() {
-        merger.dropped.remove(&name);
-        if !reads_correctly(&merger.merge(stored, &before, after)) {
-            merger.dropped.insert(name);
+    let without_aliases = |merger: &mut Merger| {
+        // Some of the extra members are aliases of the type's fields. They give way to the fields, and all others are kept.
+        merger.merge(stored, &before, after);
+        merger.dropped = merger.extras.clone();
+        for name in merger.extras.clone() {
+            merger.dropped.remove(&name);
+            if !reads_correctly(&merger.merge(stored, &before, after)) {
+                merger.dropped.insert(name);
+            }
         }
+        merger.merge(stored, &before, after)
+    };
+    let merged = without_aliases(&mut Merger::new(Defaults::Write));
+    // A type that writes something else each time, such as the current time, cannot be checked.
+    if reads_correctly(&merged) || !reads_correctly(after) {
+        return Ok(merged);
     }
-    Ok(merger.merge(stored, &before, after))
+    // The type reorders a list when it reads it, as a set does, so its elements are not at their stored positions.
+    let mut merger = Merger { replaces_lists: true, ..Merger::new(Defaults::Write) };
+    let merged = without_aliases(&mut merger);
+    merger.check_orphan()?;
+    Ok(merged)
 }
 
 /// The `round_trip` of [`write_back`] for a Rust type.
@@ -77,19 +89,36 @@ fn sorted_bytes(text: String) -> Vec<u8> {
 
 struct Merger {
     defaults: Defaults,
+    /// Whether a changed list is written whole, without matching its elements.
+    replaces_lists: bool,
     /// The names of the stored members that the type does not write, as far as they were seen.
     extras: BTreeSet<String>,
     /// The first extra that is not null.
     extra_with_value: Option<String>,
     /// The extras that are left out.
     dropped: BTreeSet<String>,
-    /// An extra of a list element that may have been edited, but that no new element resembles.
+    /// An extra of a list element that cannot be matched with certainty.
     orphan: Option<String>,
 }
 
 impl Merger {
     fn new(defaults: Defaults) -> Self {
-        Self { defaults, extras: BTreeSet::new(), extra_with_value: None, dropped: BTreeSet::new(), orphan: None }
+        Self {
+            defaults,
+            replaces_lists: false,
+            extras: BTreeSet::new(),
+            extra_with_value: None,
+            dropped: BTreeSet::new(),
+            orphan: None,
+        }
+    }
+
+    fn check_orphan(&self) -> Result<()> {
+        let Some(name) = &self.orphan else { return Ok(()) };
+        Err(Error::Refused(format!(
+            "an element of a list has the field {name:?}, which the type lacks, and it is unclear whether the element was edited, \
+             moved or replaced; add the field to the type, use an update operator on a document, or write the value without a type"
+        )))
     }
 
     /// Applies the differences between `before` and `after` to `stored`.
@@ -130,7 +159,7 @@ impl Merger {
         Some(format!("{{{}}}", members.join(",")))
     }
 
-    /// Merges JSON arrays. Each new element is merged with the old one that it [comes from](origins).
+    /// Merges JSON arrays. Each new element is merged with the old one that it comes from.
     fn merge_lists(&mut self, stored: &str, before: &str, after: &str) -> Option<String> {
         let stored = elements(stored)?;
         let before = elements(before)?;
@@ -138,17 +167,43 @@ impl Merger {
         if stored.len() != before.len() {
             return None;
         }
-        let (origins, gone) = origins(&before, &after);
-        if origins.contains(&None) {
-            for position in gone {
-                let mut search = Self::new(Defaults::Write);
-                search.merge(stored.get(position)?, before.get(position)?, before.get(position)?);
-                self.orphan = self.orphan.take().or(search.extra_with_value);
+        let old: Vec<String> = before.iter().copied().map(canonical).collect();
+        let new: Vec<String> = after.iter().copied().map(canonical).collect();
+        let extra_at = |position: &usize| {
+            let mut search = Self::new(Defaults::Write);
+            search.merge(stored.get(*position)?, before.get(*position)?, before.get(*position)?);
+            search.extra_with_value
+        };
+        if self.replaces_lists {
+            if before != after {
+                self.orphan = self.orphan.take().or_else(|| (0..stored.len()).find_map(|position| extra_at(&position)));
+            }
+            return None;
+        }
+        let groups = group_equal(&old, &new);
+        let mut origins = match_equal(&groups);
+        let is_in_order = origins.values().is_sorted();
+        for group in groups.iter().filter(|group| group.is_ambiguous(&stored, is_in_order)) {
+            self.orphan = self.orphan.take().or_else(|| group.old.iter().find_map(extra_at));
+        }
+        if origins.len() < new.len() {
+            let edits = Edits::new(&old, &new, &origins);
+            origins.extend(edits.certain());
+            if origins.len() < new.len() {
+                let matched: BTreeSet<usize> = origins.values().copied().collect();
+                let extra = edits.gone.iter().filter(|position| !matched.contains(*position)).find_map(extra_at);
+                self.orphan = self.orphan.take().or(extra);
+                // Unless the write is refused, these elements have no extras, and a match only keeps the text of equal values.
+                for position in 0..new.len() {
+                    if let Some(origin) = edits.likely_origin(position, &matched) {
+                        origins.entry(position).or_insert(origin);
+                    }
+                }
             }
         }
         let mut merged = Vec::new();
-        for (element, origin) in after.into_iter().zip(origins) {
-            merged.push(match origin {
+        for (position, element) in after.into_iter().enumerate() {
+            merged.push(match origins.get(&position).copied() {
                 Some(origin) => self.merge(stored.get(origin)?, before.get(origin)?, element),
                 None => element.into(),
             });
@@ -161,57 +216,195 @@ fn elements(list: &str) -> Option<Vec<&str>> {
     Some(serde_json::from_str::<Vec<&RawValue>>(list).ok()?.into_iter().map(RawValue::get).collect())
 }
 
-/// The old position of each new element, and the old positions that are left over. An element comes from an equal one, even if it
-/// has moved; or else from one that it resembles, if that is at its position or is the only candidate.
-fn origins(before: &[&str], after: &[&str]) -> (Vec<Option<usize>>, BTreeSet<usize>) {
-    let is_in_place = |position: usize| before.len() == after.len() && before.get(position) == after.get(position);
-    let mut positions: BTreeMap<&str, VecDeque<usize>> = BTreeMap::new();
-    for (position, element) in before.iter().enumerate().filter(|(position, _)| !is_in_place(*position)) {
-        positions.entry(*element).or_default().push_back(position);
+/// The text with the members of all objects sorted, since hash maps are written in any order.
+fn canonical(text: &str) -> String {
+    if let Ok(members) = serde_json::from_str::<Members<'_>>(text) {
+        let members: Vec<String> = members
+            .iter()
+            .map(|(name, value)| format!("{}:{}", Value::from(name.as_str()), canonical(value.get())))
+            .collect();
+        return format!("{{{}}}", members.join(","));
     }
-    let mut origins = Vec::new();
-    for (position, element) in after.iter().enumerate() {
-        origins.push(match is_in_place(position) {
-            true => Some(position),
-            false => positions.get_mut(*element).and_then(VecDeque::pop_front),
-        });
+    match elements(text) {
+        Some(elements) => format!("[{}]", elements.into_iter().map(canonical).collect::<Vec<_>>().join(",")),
+        None => text.into(),
     }
-    let mut gone: BTreeSet<usize> = positions.into_values().flatten().collect();
-    let new: Vec<usize> = (0..after.len()).filter(|position| origins.get(*position) == Some(&None)).collect();
-    let is_edit = |old: usize, new: usize| {
-        let is_in_place = old == new && before.len() == after.len();
-        before.get(old).zip(after.get(new)).is_some_and(|(old, new)| resembles(old, new, is_in_place))
-    };
-    let may_search = gone.len() * new.len() <= MAX_COMPARISONS;
-    for (position, origin) in origins.iter_mut().enumerate().filter(|(_, origin)| origin.is_none()) {
-        if before.len() == after.len() && gone.contains(&position) && is_edit(position, position) {
-            *origin = Some(position);
-        } else if may_search {
-            let candidates: Vec<usize> = gone.iter().copied().filter(|old| is_edit(*old, position)).collect();
-            if let [old] = candidates.as_slice()
-                && new.iter().filter(|new| is_edit(*old, **new)).count() == 1
-            {
-                *origin = Some(*old);
-            }
-        }
-        if let Some(old) = origin {
-            gone.remove(old);
-        }
-    }
-    (origins, gone)
 }
 
-/// Whether an element looks like an edit of another: an object that differs in one member, or in fewer than half of them. Unless
-/// it is in the other's place, it must have a member in common with it.
-fn resembles(old: &str, new: &str, is_in_place: bool) -> bool {
-    let (Ok(old), Ok(new)) = (serde_json::from_str::<Members<'_>>(old), serde_json::from_str::<Members<'_>>(new))
-    else {
-        return is_in_place;
+/// The positions of elements that are equal as far as the type can see, in ascending order.
+#[derive(Default)]
+struct Group {
+    old: Vec<usize>,
+    new: Vec<usize>,
+}
+
+impl Group {
+    fn is_in_place(&self, position: usize) -> bool {
+        self.old.binary_search(&position).is_ok() && self.new.binary_search(&position).is_ok()
+    }
+
+    /// Whether it is unclear which element is which. `is_in_order` says that the list's unchanged elements kept their order.
+    fn is_ambiguous(&self, stored: &[&str], is_in_order: bool) -> bool {
+        if self.new.is_empty() || self.old.iter().all(|position| self.is_in_place(*position)) {
+            return false;
+        }
+        let texts: BTreeSet<_> = self.old.iter().map(|position| stored.get(*position)).collect();
+        let is_interchangeable = texts.len() == 1 && self.new.len() <= self.old.len();
+        let is_shifted = is_in_order && self.new.len() == self.old.len();
+        !is_interchangeable && !is_shifted
+    }
+}
+
+fn group_equal(old: &[String], new: &[String]) -> Vec<Group> {
+    let mut groups: BTreeMap<&String, Group> = BTreeMap::new();
+    for (position, element) in old.iter().enumerate() {
+        groups.entry(element).or_default().old.push(position);
+    }
+    for (position, element) in new.iter().enumerate() {
+        groups.entry(element).or_default().new.push(position);
+    }
+    groups.into_values().collect()
+}
+
+/// The old position of each unchanged element, by its new position.
+fn match_equal(groups: &[Group]) -> BTreeMap<usize, usize> {
+    let mut origins = BTreeMap::new();
+    for group in groups {
+        let stays = |position: &usize| group.old.len() != group.new.len() && group.is_in_place(*position);
+        let (staying, old): (Vec<usize>, Vec<usize>) = group.old.iter().copied().partition(stays);
+        origins.extend(staying.into_iter().map(|position| (position, position)));
+        origins.extend(group.new.iter().copied().filter(|position| !stays(position)).zip(old));
+    }
+    origins
+}
+
+/// The fields of an element, for finding the elements that differ from it in one field.
+struct Fields<'j> {
+    values: BTreeMap<String, &'j str>,
+    /// The hash of all fields. It is a sum, so that one field can be taken out.
+    hash: u64,
+}
+
+impl<'j> Fields<'j> {
+    fn of(element: &'j str) -> Self {
+        let values = fields(element);
+        let hash = values.iter().map(|(name, value)| hash_field(name, value)).fold(0, u64::wrapping_add);
+        Self { values, hash }
+    }
+
+    fn hash_without(&self, name: &str) -> u64 {
+        self.hash.wrapping_sub(self.values.get(name).map_or(0, |value| hash_field(name, value)))
+    }
+
+    fn shares_most_with(&self, other: &Self) -> bool {
+        let shared = self.values.iter().filter(|(name, value)| other.values.get(*name) == Some(*value)).count();
+        2 * shared > self.values.len()
+    }
+
+    /// Elements that differ in one field have one of these in common.
+    fn keys(&self) -> Vec<u64> {
+        self.values.keys().map(|name| self.hash_without(name)).chain([self.hash]).collect()
+    }
+}
+
+/// The members of an object or the items of a list. A wrapper with only one, such as an enum variant, has those of its content.
+fn fields(element: &str) -> BTreeMap<String, &str> {
+    let values: BTreeMap<String, &str> = match serde_json::from_str::<Members<'_>>(element) {
+        Ok(members) => members.into_iter().map(|(name, value)| (name, value.get())).collect(),
+        Err(_) => {
+            let items = elements(element).unwrap_or_default();
+            items.into_iter().enumerate().map(|(index, item)| (index.to_string(), item)).collect()
+        }
     };
-    let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
-    let differs = |name: &String| old.get(name).map(|json| json.get()) != new.get(name).map(|json| json.get());
-    let changed = names.iter().filter(|name| differs(name)).count();
-    changed <= 1 && (is_in_place || changed < names.len()) || 2 * changed < names.len()
+    match values.first_key_value() {
+        Some((wrapper, &content)) if values.len() == 1 => {
+            fields(content).into_iter().map(|(name, value)| (format!("{wrapper}.{name}"), value)).collect()
+        }
+        _ => values,
+    }
+}
+
+fn hash_field(name: &str, value: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (name, value).hash(&mut hasher);
+    hasher.finish()
+}
+
+/// Positions of elements, by each of their [keys](Fields::keys).
+struct Index(BTreeMap<u64, Vec<usize>>);
+
+impl Index {
+    fn of(elements: &[Fields<'_>], includes: impl Fn(usize) -> bool) -> Self {
+        let mut index: BTreeMap<u64, Vec<usize>> = BTreeMap::new();
+        for (position, element) in elements.iter().enumerate().filter(|(position, _)| includes(*position)) {
+            for key in element.keys() {
+                index.entry(key).or_default().push(position);
+            }
+        }
+        Self(index)
+    }
+
+    fn has_only(&self, position: usize, keys: &[u64]) -> bool {
+        keys.iter().filter_map(|key| self.0.get(key)).flatten().all(|other| *other == position)
+    }
+}
+
+/// Finds the origins of the new elements that equal no old one.
+struct Edits<'j> {
+    old: Vec<Fields<'j>>,
+    new: Vec<Fields<'j>>,
+    /// The old positions that no unchanged element comes from.
+    gone: BTreeSet<usize>,
+    /// The new positions without an origin.
+    appeared: BTreeSet<usize>,
+    gone_index: Index,
+}
+
+impl<'j> Edits<'j> {
+    fn new(old: &'j [String], new: &'j [String], origins: &BTreeMap<usize, usize>) -> Self {
+        let old: Vec<Fields<'j>> = old.iter().map(String::as_str).map(Fields::of).collect();
+        let new: Vec<Fields<'j>> = new.iter().map(String::as_str).map(Fields::of).collect();
+        let kept: BTreeSet<usize> = origins.values().copied().collect();
+        let gone: BTreeSet<usize> = (0..old.len()).filter(|position| !kept.contains(position)).collect();
+        let appeared = (0..new.len()).filter(|position| !origins.contains_key(position)).collect();
+        let gone_index = Index::of(&old, |position| gone.contains(&position));
+        Self { old, new, gone, appeared, gone_index }
+    }
+
+    /// The origins of the elements that were edited in place: one field differs, the others are those of no other old element, and
+    /// neither version is as close to another changed element.
+    fn certain(&self) -> Vec<(usize, usize)> {
+        let old_index = Index::of(&self.old, |_| true);
+        let appeared_index = Index::of(&self.new, |position| self.appeared.contains(&position));
+        let is_edit = |position: &usize| {
+            let (Some(old), Some(new)) = (self.old.get(*position), self.new.get(*position)) else { return false };
+            let names = old.values.keys().chain(new.values.keys());
+            let changed: BTreeSet<&String> =
+                names.filter(|name| old.values.get(*name) != new.values.get(*name)).collect();
+            let Some(&field) = changed.first() else { return false };
+            changed.len() == 1
+                && old.values.iter().any(|(name, value)| name != field && !BLANKS.contains(value))
+                && old_index.has_only(*position, &[old.hash_without(field)])
+                && self.gone_index.has_only(*position, &new.keys())
+                && appeared_index.has_only(*position, &old.keys())
+        };
+        self.gone.intersection(&self.appeared).copied().filter(is_edit).map(|position| (position, position)).collect()
+    }
+
+    /// An old element, not among `matched`, that differs from the new one in one field, or else was in its place and has most of its fields.
+    fn likely_origin(&self, position: usize, matched: &BTreeSet<usize>) -> Option<usize> {
+        let new = self.new.get(position)?;
+        let keys = new.keys();
+        let similar = keys.iter().filter_map(|key| self.gone_index.0.get(key)).filter_map(|positions| {
+            if positions.binary_search(&position).is_ok() { Some(position) } else { positions.first().copied() }
+        });
+        let mut candidates: Vec<usize> = similar.collect();
+        candidates.sort_by_key(|candidate| *candidate != position);
+        if self.gone.contains(&position) && self.old.get(position)?.shares_most_with(new) {
+            candidates.push(position);
+        }
+        candidates.into_iter().find(|candidate| !matched.contains(candidate))
+    }
 }
 
 fn in_written_order<'m>(members: &'m Members<'_>) -> impl Iterator<Item = &'m String> {
@@ -253,13 +446,14 @@ mod tests {
     #[test]
     fn an_element_keeps_its_fields_only_if_it_is_recognised() {
         let stored = r#"[{"count":1,"paid":true,"note":"x"}]"#;
-        let with_new = r#"[{"count":7,"paid":false},{"count":2,"paid":true}]"#;
-        assert_eq!(replace(stored, with_new), r#"[{"count":7,"paid":false},{"count":2,"paid":true,"note":"x"}]"#);
+        let with_new = r#"[{"count":2,"paid":true},{"count":7,"paid":false}]"#;
+        assert_eq!(replace(stored, with_new), r#"[{"count":2,"paid":true,"note":"x"},{"count":7,"paid":false}]"#);
         assert_eq!(replace(stored, "[]"), "[]");
         for unclear in [r#"[{"count":7,"paid":false}]"#, r#"[{"count":2,"paid":true},{"count":3,"paid":true}]"#] {
             let result = write_back(stored, unclear, Defaults::Write, round_trip::<Vec<Line>>);
             assert!(matches!(&result, Err(Error::Refused(reason)) if reason.contains("note")), "{result:?}");
-            assert_eq!(replace(r#"[{"paid":true,"count":1}]"#, unclear), unclear);
+            let written = replace(r#"[{"paid":true,"count":1}]"#, unclear);
+            assert_eq!(canonical(&written), unclear);
         }
     }
 
@@ -282,8 +476,75 @@ mod tests {
     fn elements_keep_their_other_fields() {
         let merged = |after| merge(r#"[{"n":1,"x":"a"},{"n":2,"x":"b"}]"#, r#"[{"n":1},{"n":2}]"#, after);
         assert_eq!(merged(r#"[{"n":2},{"n":1}]"#), r#"[{"n":2,"x":"b"},{"n":1,"x":"a"}]"#);
-        assert_eq!(merged(r#"[{"n":2},{"n":2}]"#), r#"[{"n":2,"x":"a"},{"n":2,"x":"b"}]"#);
-        assert_eq!(merged(r#"[{"n":2},{"n":3}]"#), r#"[{"n":2,"x":"b"},{"n":3}]"#);
         assert_eq!(merged(r#"[{"n":2}]"#), r#"[{"n":2,"x":"b"}]"#);
+    }
+
+    /// Expands `a1x b2` to a list of two elements with a name, a number and, for the first, a field that the type lacks.
+    fn list(short: &str) -> String {
+        let element = |word: &str| match &word[2..] {
+            "" => format!(r#"{{"name":"{}","n":{}}}"#, &word[..1], &word[1..2]),
+            extra => format!(r#"{{"name":"{}","n":{},"extra":"{extra}"}}"#, &word[..1], &word[1..2]),
+        };
+        format!("[{}]", short.split(' ').map(element).collect::<Vec<_>>().join(","))
+    }
+
+    #[test]
+    fn no_element_gets_the_fields_of_another() {
+        #[derive(Serialize, Deserialize)]
+        struct Item {
+            name: String,
+            n: u32,
+        }
+        for (stored, after, expected) in [
+            ("a1x b2y c3z", "c3 a1", Some("c3z a1x")),
+            ("a1x b2y", "c3 b2 a1", Some("c3 b2y a1x")),
+            ("a1x b1y", "a2 b1", Some("a2x b1y")),
+            ("a1x b1y", "a2 b2 c3", Some("a2x b2y c3")),
+            ("a1x a1y b2z", "c3 a1 a1 b2", Some("c3 a1x a1y b2z")),
+            ("a1x a1x", "a1", Some("a1x")),
+            ("a1x", "a1 a1", Some("a1x a1")),
+            ("a1 b2y", "b2 c1", Some("b2y c1")),
+            ("a1x b1y", "c1 b1", None),
+            ("a1x b2y", "b2 c1", None),
+            ("a1x b2y", "b1", None),
+            ("a1x b2y", "b1 a2", None),
+            ("a1x", "b1 a2", None),
+            ("a1x a1y", "a1", None),
+            ("a1 a1y", "a1", None),
+            ("a1x a1y b2z", "b2 a1 a1", None),
+        ] {
+            let result = write_back(&list(stored), &list(after), Defaults::Write, round_trip::<Vec<Item>>);
+            assert_eq!(result.ok(), expected.map(list), "{stored} to {after}");
+        }
+    }
+
+    #[test]
+    fn a_set_is_not_matched_by_position() {
+        type Sets = BTreeMap<String, BTreeSet<u32>>;
+        let written = write_back(r#"{"s":[3,1,2]}"#, r#"{"s":[1,2]}"#, Defaults::Write, round_trip::<Sets>);
+        assert_eq!(written.unwrap(), r#"{"s":[1,2]}"#);
+
+        #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        struct Item {
+            name: String,
+            n: u32,
+        }
+        let written = write_back(&list("b2y a1x"), &list("a1"), Defaults::Write, round_trip::<BTreeSet<Item>>);
+        assert!(matches!(written, Err(Error::Refused(_))), "{written:?}");
+    }
+
+    #[test]
+    fn an_element_is_recognised_in_a_wrapper_and_with_its_members_in_any_order() {
+        let stored = r#"[{"V":{"id":1,"n":1,"x":1}},{"V":{"id":2,"n":1,"x":2}}]"#;
+        let before = r#"[{"V":{"id":1,"n":1}},{"V":{"id":2,"n":1}}]"#;
+        assert_eq!(merge(stored, before, r#"[{"V":{"n":1,"id":2}}]"#), r#"[{"V":{"id":2,"n":1,"x":2}}]"#);
+        assert_eq!(merge(stored, before, r#"[{"V":{"id":1,"n":5}}]"#), r#"[{"V":{"id":1,"n":5,"x":1}}]"#);
+    }
+
+    #[test]
+    fn an_element_without_other_fields_keeps_its_digits_if_it_is_moved_and_edited() {
+        let stored = r#"[{"id":1,"n":1,"z":2.0},{"id":2,"n":2,"z":1.10}]"#;
+        let before = r#"[{"id":1,"n":1,"z":2.0},{"id":2,"n":2,"z":1.1}]"#;
+        assert_eq!(merge(stored, before, r#"[{"id":2,"n":3,"z":1.1}]"#), r#"[{"id":2,"n":3,"z":1.10}]"#);
     }
 }

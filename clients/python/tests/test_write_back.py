@@ -30,6 +30,11 @@ class User:
     nick: Optional[str] = None
 
 
+@dataclass
+class Trip:
+    homes: list[Home]
+
+
 class UserModel(pydantic.BaseModel):
     name: str
     rate: float
@@ -75,6 +80,17 @@ def test_a_replacement_keeps_the_fields_that_its_class_lacks(db, raw, model):
         assert raw() == EDITED
     with pytest.raises(meshstore.ConditionFailed):
         users.replace("a", users.get("a"), if_revision=1)
+
+
+def test_no_list_element_gets_the_fields_of_another(db, things):
+    rome, oslo, twin = {"city": "Rome", "zip": "1"}, {"city": "Oslo", "zip": "2"}, {"city": "Rome", "zip": "3"}
+    trips = db.collection(Trip, "things")
+    things.replace("a", {"homes": [rome, oslo, twin]}, upsert=True)
+    for unclear in (["Rome", "Bern", "Rome"], ["Oslo", "Rome"]):
+        with pytest.raises(meshstore.Refused, match="add the field to the type, use an update operator"):
+            trips.replace("a", Trip([Home(city) for city in unclear]))
+    trips.replace("a", Trip([Home("Bern"), *trips.get("a").homes]))
+    assert things.get("a")["homes"] == [{"city": "Bern"}, rome, oslo, twin]
 
 
 def test_a_replacement_does_not_undo_a_concurrent_change_of_another_field(db, raw, things):

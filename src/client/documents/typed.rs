@@ -103,7 +103,7 @@ impl<T: Serialize + DeserializeOwned> TypedDocuments<T> {
     /// Replaces the fields of a document that `T` has. Its other fields stay; [`Documents::replace`] removes them.
     ///
     /// Errors: as for [`Documents::get`] and [`Documents::replace`]; `Conflict` after 64 conflicts with other writers;
-    /// `Refused` if a list element with fields that `T` lacks has changed beyond recognition.
+    /// `Refused` if a list element with fields that `T` lacks cannot be matched with certainty.
     pub async fn replace(&self, id: &str, document: &T) -> Result<Written> {
         let after = self.documents.client().serialize_for_write("document", document)?;
         let jitter = Jitter::new(None);
@@ -128,7 +128,7 @@ impl<T: Serialize + DeserializeOwned> TypedDocuments<T> {
     /// fields that `T` does not have.
     ///
     /// Errors: as for [`Documents::get`] and [`Documents::replace`]; `Conflict` after 64 conflicts with other writers;
-    /// `Refused` if a list element with fields that `T` lacks has changed beyond recognition.
+    /// `Refused` if a list element with fields that `T` lacks cannot be matched with certainty.
     pub async fn modify(&self, id: &str, mut change: impl FnMut(&mut T)) -> Result<T> {
         let jitter = Jitter::new(None);
         let modify = async {

@@ -29,7 +29,7 @@ impl dyn Storage {
 /// `[`Storage`]`>`.
 ///
 /// A write keeps the fields of the stored value that `T` does not have. [`Storage::set`] removes them. It is `Refused`
-/// if a list element with such fields has changed beyond recognition.
+/// if a list element with such fields cannot be matched with certainty.
 ///
 /// ```
 /// # use std::sync::Arc;

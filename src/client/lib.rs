@@ -356,7 +356,7 @@ impl Client {
         WatchBuilder::new(self.clone(), target)
     }
 
-    /// The key-value store of a namespace. An empty name means the namespace `default`.
+    /// The key-value store of a namespace. An empty name means the namespace `default`, but [`Kv::clear`] refuses it.
     pub fn kv(&self, namespace: impl Into<String>) -> Kv {
         Kv::new(self.clone(), namespace.into())
     }

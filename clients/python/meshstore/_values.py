@@ -15,7 +15,7 @@ from ._requests import filter_json
 from ._results import Entry, Pages, entry_of
 from ._watch import Watch, watch_keys
 from ._writes import write_operation
-from .errors import wrong_type
+from .errors import invalid, wrong_type
 
 
 class Namespace(Handle[M]):
@@ -23,7 +23,10 @@ class Namespace(Handle[M]):
 
     def __init__(self, link: Link[M], name: str) -> None:
         super().__init__(link)
-        self.name = text("namespace", name)
+        # In a request an empty name would stand for the namespace `default`.
+        if not text("namespace", name):
+            raise invalid("namespace", 'must not be empty; the default namespace is named "default"')
+        self.name = name
 
     @operation
     async def get(self, key: str, default: Any = None) -> Any:

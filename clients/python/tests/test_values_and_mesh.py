@@ -142,6 +142,7 @@ def test_topology(meshstore_client):
         (lambda db: db.state.put("a", bytes(2 << 20)), "value"),
         (lambda db: db.state.keys(None), "prefix: must be a str"),
         (lambda db: db.namespace(None), "namespace: must be a str"),
+        (lambda db: db.namespace("").clear(), "namespace: must not be empty"),
         (lambda db: db.namespace().get_many("abc"), "keys: must be a list, not str"),
         (lambda db: db.namespace().put("a", 1, overwrite="no"), "overwrite: must be a bool"),
         (lambda db: db.namespace().count({"a": {"$like": "b"}}), r"\$like: is not an operator"),

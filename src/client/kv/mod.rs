@@ -27,7 +27,7 @@ use crate::{
     storage::{
         DeleteManyOptions, DeleteOptions, GetManyOptions, GetOptions, IncrementOptions, ListOptions, Remote,
         RestoreOptions, Storage,
-        transport::{Transport, set_value},
+        transport::{Transport, explicit_namespace, set_value},
     },
 };
 
@@ -287,8 +287,12 @@ impl Kv {
 
     /// Deletes all values of the namespace and their older versions at one revision. It is not an error if the namespace does not
     /// exist.
+    ///
+    /// Errors: `InvalidArgument` if the name of the namespace is empty.
     pub async fn clear(&self) -> Result<Written> {
-        self.client().write(v1::StorageClearRequest { attempt: None, namespace: Some(self.namespace.clone()) }).await
+        let name =
+            self.client().begin_write("checking its namespace").finish(explicit_namespace("namespace", self.name()))?;
+        self.client().write(v1::StorageClearRequest { attempt: None, namespace: Some(name) }).await
     }
 }
 
@@ -336,10 +340,10 @@ impl Namespaces {
     /// Swaps the names of two namespaces at one revision, including their settings, indexes and older versions. Watches
     /// of either namespace receive the differences.
     ///
-    /// Errors: `NotFound` if one of them does not exist; `InvalidArgument` if both names are the same.
+    /// Errors: `NotFound` if one of them does not exist; `InvalidArgument` if a name is empty, or both are the same.
     pub async fn swap(&self, name: &str, other: &str) -> Result<Written> {
-        let name = name.into();
-        let other = other.into();
+        let name = explicit_namespace("name", name)?;
+        let other = explicit_namespace("other", other)?;
         self.client().write(v1::SwapNamespacesRequest { attempt: None, name, other }).await
     }
 

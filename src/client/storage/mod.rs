@@ -231,7 +231,7 @@ pub trait Storage: Send + Sync + 'static {
     /// Deletes all values of one namespace, or of all except `etcd`, including older versions, and returns the revision of the
     /// change. The namespaces remain. It is not an error if the namespace does not exist.
     ///
-    /// Errors: `Refused` if there are too many namespaces for one transaction.
+    /// Errors: `InvalidArgument` if the name is empty; `Refused` if there are too many namespaces for one transaction.
     async fn clear(&self, options: ClearOptions) -> Result<u64>;
 
     /// How much is stored, and whether the backend is healthy.

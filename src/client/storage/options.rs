@@ -2,7 +2,7 @@
 //!
 //! Each call has an options struct of its own, so that it can get further options without breaking callers, and what is left
 //! out has the same meaning on every backend: that of `Default`. The name of a namespace converts to such a struct:
-//! `storage.get("user:1", "users".into())`. An empty name means the namespace `default`.
+//! `storage.get("user:1", "users".into())`. An empty name means the namespace `default`, but `clear` refuses it.
 
 use std::time::Duration;
 

@@ -265,7 +265,10 @@ impl<T: Transport> Storage for T {
     async fn clear(&self, options: ClearOptions) -> Result<u64> {
         let response = match options.namespace {
             None => self.call(None, v1::StorageClearAllRequest { attempt: None }).await?,
-            namespace => self.call(None, v1::StorageClearRequest { attempt: None, namespace }).await?,
+            Some(namespace) => {
+                let namespace = Some(explicit_namespace("namespace", &namespace)?);
+                self.call(None, v1::StorageClearRequest { attempt: None, namespace }).await?
+            }
         };
         Ok(response.revision)
     }
@@ -370,4 +373,13 @@ fn ttl_ms(ttl: Option<Duration>) -> u64 {
 /// Options to read at `revision` if one is given, and to keep the revision that was read available for the next request.
 fn keep_readable(revision: Option<u64>) -> v1::ReadOptions {
     v1::ReadOptions { revision, keep: true, ..Default::default() }
+}
+
+/// The name of a namespace that is about to lose all its values. An empty one is most likely a variable that was not set, and must
+/// not stand for `default` as it does in other calls.
+pub(crate) fn explicit_namespace(field: &str, name: &str) -> Result<String> {
+    if name.is_empty() {
+        return Err(Error::invalid(field, "", "must not be empty; the default namespace is named \"default\""));
+    }
+    Ok(name.into())
 }

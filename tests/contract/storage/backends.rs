@@ -43,6 +43,7 @@ pub(super) async fn write(storage: &dyn Storage) {
     storage.set("k", json("2"), "kept".into()).await.unwrap();
     assert!(storage.delete("l", "kept".into()).await.unwrap());
     storage.set("gone", json("1"), "dropped".into()).await.unwrap();
+    assert!(matches!(storage.clear("".into()).await, Err(Error::InvalidArgument { .. })));
     storage.clear("dropped".into()).await.unwrap();
 }
 

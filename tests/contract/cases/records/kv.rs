@@ -167,10 +167,21 @@ async fn namespaces_are_found_by_a_pattern(client: &Client) {
     assert_eq!(namespaces.matching("defaul*", PageRequest::default()).await.unwrap().1, 1);
 }
 
+async fn an_empty_name_does_not_clear_or_swap_the_default_namespace(client: &Client) {
+    let (name, _) = namespace(client).await;
+    let default = client.kv("default");
+    default.set(Set::new(&name, json("1"))).await.unwrap();
+    assert_eq!(invalid_field(client.kv("").clear().await), "namespace");
+    assert_eq!(invalid_field(client.namespaces().swap("", &name).await), "name");
+    assert_eq!(invalid_field(client.namespaces().swap(&name, "").await), "other");
+    assert!(default.delete(&name).await.unwrap());
+}
+
 cases! {
     real_time:
     a_repeated_write_returns_the_first_result,
     a_repeated_write_of_many_keys_returns_its_first_result,
     a_count_uses_the_requested_revision,
     namespaces_are_found_by_a_pattern,
+    an_empty_name_does_not_clear_or_swap_the_default_namespace,
 }

@@ -29,8 +29,10 @@ _HYPHEN = r"\u002d"
 _HYPHEN_OF_JAVASCRIPT = r"\u002D"
 _EXPONENT = "E-0"
 _MAX_DIGITS = 1000
-_FLOAT_DIGITS = 17
-_LONG_NUMBER = re.compile(r"[\d.]{19}")
+# A float keeps every number of 15 significant digits, some of 16 or 17, and never needs more.
+_SAFE_FLOAT_DIGITS = 15
+_MAX_FLOAT_DIGITS = 17
+_LONG_NUMBER = re.compile(r"[\d.]{16}")
 _PATTERN_OPTIONS = {re.IGNORECASE: "i", re.MULTILINE: "m", re.DOTALL: "s", re.VERBOSE: "x"}
 _STORABLE = (
     "dict, list, tuple, str, int, float, bool, None, datetime, date, Decimal, UUID, Enum, a dataclass or a model"
@@ -225,9 +227,15 @@ def loads(text: str, parse_float: Callable[[str], object] | None = None) -> Any:
 
 
 def number(text: str) -> float | Decimal:
-    """Reads a number with a fraction or an exponent as the type that was written. One too long for a float is a Decimal."""
-    is_too_long = len(text) > _FLOAT_DIGITS and len(Decimal(text).as_tuple().digits) > _FLOAT_DIGITS
-    return Decimal(text) if is_too_long or text.endswith(_EXPONENT) else float(text)
+    """Reads a number with a fraction or an exponent as the type that was written. One that a float would change is a Decimal."""
+    if text.endswith(_EXPONENT):
+        return Decimal(text)
+    rounded = float(text)
+    if len(text) <= _SAFE_FLOAT_DIGITS or repr(rounded) == text:
+        return rounded
+    exact = Decimal(text)
+    fits = len(exact.as_tuple().digits) <= _MAX_FLOAT_DIGITS and Decimal(repr(rounded)) == exact
+    return rounded if fits else exact
 
 
 def _parse_marked(text: str) -> object:

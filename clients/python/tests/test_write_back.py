@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import json
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from decimal import Decimal
@@ -129,3 +130,25 @@ def test_digits_that_python_cannot_hold_survive(db, raw, things, values):
     long = "0.12345678901234567891"
     db.call("Storage/Set", {"namespace": values.name, "set": {"key": "k", "value": {"json": f"[{long},0.1]"}}})
     assert values.get("k") == [Decimal(long), 0.1]
+
+
+@pytest.mark.parametrize(
+    ("text", "kind"),
+    [
+        ("9.000000000000001", Decimal),
+        ("0.12345678901234567", Decimal),
+        ("99999999999999.99", Decimal),
+        ("9007199254740993e0", Decimal),
+        ("0.30000000000000004", float),
+        ("0.3333333333333333", float),
+        ("1.5000000000000000", float),
+    ],
+)
+def test_a_fraction_of_16_or_17_digits_keeps_its_value(db, values, text, kind):
+    target = {"namespace": values.name}
+    db.call("Storage/Set", {**target, "set": {"key": "k", "value": {"json": f'{{"x":{text},"n":1}}'}}})
+    read = values.get("k")
+    assert type(read["x"]) is kind
+    values.put("k", {**read, "n": 2})
+    stored = db.call("Storage/Get", {**target, "key": "k"})["entry"]["value"]["json"]
+    assert json.loads(stored, parse_float=Decimal, parse_int=Decimal) == {"x": Decimal(text), "n": 2}

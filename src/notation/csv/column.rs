@@ -156,6 +156,9 @@ pub(super) struct Column {
     literal_type: Option<StoredType>,
     first_text: Option<Example>,
     text_lines: RefusedLines,
+    /// The first value that is not written like a stored date.
+    first_non_date: Option<Example>,
+    non_date_lines: RefusedLines,
     /// How many cells are another text than the first. So a repeated `n/a` does not make a column look like text.
     other_texts: usize,
     /// The length of the first cell.
@@ -203,6 +206,8 @@ impl Column {
             literal_type: None,
             first_text: None,
             text_lines: RefusedLines::default(),
+            first_non_date: None,
+            non_date_lines: RefusedLines::default(),
             other_texts: 0,
             width: None,
             fits_codes: true,
@@ -226,6 +231,10 @@ impl Column {
             return;
         }
         self.has_values = true;
+        if !dates::looks_standard(text) {
+            self.first_non_date.get_or_insert_with(|| Example { line, text: text.into() });
+            self.non_date_lines.add(line);
+        }
         if cell.starts_with('\'') {
             self.has_marks = true;
             return;
@@ -330,7 +339,7 @@ impl Column {
         if self.kind != Type::Any {
             return Ok(None);
         }
-        self.refuse_local_date()?;
+        self.refuse_non_date(options)?;
         let has_only_literals = self.first_text.is_none() && self.literals > 0;
         // Among literals, apostrophes show that an export has mixed types on purpose.
         if matches!(self.stored, Some(StoredType::String | StoredType::Date)) && !(has_only_literals && self.has_marks)
@@ -357,17 +366,21 @@ impl Column {
     }
 
     /// Errors: the field holds dates, which filters could not compare with these.
-    fn refuse_local_date(&self) -> Result<(), String> {
-        match (&self.first_text, self.stored) {
-            (Some(Example { line, text }), Some(StoredType::Date)) if dates::looks_local(text) => {
-                let option = self.names.types;
-                let reason = format!(
-                    "is not written like the stored dates: choose date or datetime for the column with {option}"
-                );
-                Err(self.describe(*line, text, &reason))
-            }
-            _ => Ok(()),
+    fn refuse_non_date(&self, options: &ReadOptions) -> Result<(), String> {
+        let (Some(Example { line, text }), Some(StoredType::Date)) = (&self.first_non_date, self.stored) else {
+            return Ok(());
+        };
+        let OptionNames { skip_lines, nulls, types, .. } = self.names;
+        let refusal =
+            |advice: &str| self.describe(*line, text, &format!("is not written like the stored dates: {advice}"));
+        if dates::looks_local(text) || dates::parse(text, DateOrder::DayFirst).is_some() {
+            return Err(refusal(&format!("choose date or datetime for the column with {types}")));
         }
+        let error = refusal(&format!(
+            "write it like 2026-01-31, or add it to {nulls} if it means no value, or its line to {skip_lines}; or choose \
+             string for the column with {types}"
+        ));
+        Err(self.non_date_lines.extend_error(error, options))
     }
 
     /// Errors: a text would change the type of a stored field, or of a column that mostly has literals.
@@ -421,6 +434,7 @@ impl Column {
             _ if !self.has_values => None,
             Type::Any if self.has_marks => Some(StoredType::Mixed),
             Type::Any => self.literal_type,
+            Type::String if self.first_non_date.is_none() => Some(StoredType::Date),
             Type::String => Some(StoredType::String),
             Type::Date | Type::Datetime => Some(StoredType::Date),
             Type::Integer | Type::Number => Some(StoredType::Number),

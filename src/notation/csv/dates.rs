@@ -42,6 +42,11 @@ pub(super) fn looks_local(text: &str) -> bool {
     pattern!(r"^([0-9]{1,2}[-./][0-9]{1,2}[-./][0-9]{4}( |$)|[0-9]{4}-[0-9]{2}-[0-9]{2} [0-9]{2}:)").is_match(text)
 }
 
+/// Whether a text begins like a date or a time of RFC 3339, as stored dates do.
+pub(super) fn looks_standard(text: &str) -> bool {
+    pattern!(r"^[0-9]{4}-[0-9]{2}-[0-9]{2}(T|$)").is_match(text)
+}
+
 /// Like [`parse`], for an order that the user has not chosen: a date with dots always has the day first, regardless of the other
 /// cells.
 pub(super) fn parse_detected(text: &str, order: DateOrder) -> Option<DateTime> {

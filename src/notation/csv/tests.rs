@@ -145,6 +145,8 @@ fn the_first_of_two_files_sets_the_types_of_the_second() {
     next("size.cm,tags[0]\n1,red").unwrap();
     assert!(next("size\nlarge").unwrap_err().contains("holds objects so far"));
     assert!(next("tags\nred").unwrap_err().contains("holds lists so far"));
+    next("day\n2026-01-31").unwrap();
+    assert!(next("day\n46056").unwrap_err().contains("is not written like the stored dates"));
 }
 
 #[test]

@@ -107,6 +107,9 @@ func writeBack(kind reflect.Type, stored, after []byte) ([]byte, error) {
 	}
 	var m merger
 	merged := m.merge(stored, before, after)
+	if m.losesElements {
+		return nil, errorf(ErrRefused, "a changed list has more elements than the struct reads; use a slice, or use Put")
+	}
 	if m.orphan != "" {
 		return nil, errorf(ErrRefused, "an element of a list has the field %q, which the struct lacks, and it is unclear whether the "+
 			"element was edited, moved or replaced; add the field to the struct, or use Put", m.orphan)
@@ -119,6 +122,8 @@ type merger struct {
 	extra string
 	// orphan names an extra of a list element that cannot be matched with certainty.
 	orphan string
+	// losesElements says that a changed list has elements that the type does not read, as a short array does.
+	losesElements bool
 }
 
 // merge applies the differences between before and after to stored.
@@ -134,6 +139,7 @@ func (m *merger) merge(stored, before, after json.RawMessage) json.RawMessage {
 	} else if bytes.Equal(before, after) {
 		return stored
 	} else {
+		m.losesElements = m.losesElements || (ok && len(lists[0]) > len(lists[1]))
 		return after
 	}
 	// This cannot fail, since all parts are valid JSON.

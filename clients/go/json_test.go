@@ -105,6 +105,16 @@ func TestNoListElementGetsTheFieldsOfAnother(t *testing.T) {
 	}
 }
 
+func TestAShortArrayDoesNotCutAList(t *testing.T) {
+	_, client := single(t)
+	ctx, config := Context(t), client.Config()
+	Must(config.Put(ctx, "c", []byte(`{"At":[1,2,3]}`)))(t)
+	type point struct{ At [2]int }
+	Fails(t, ErrorOf(config.PutJSON(ctx, "c", point{[2]int{1, 5}})), meshstore.ErrRefused, "more elements")
+	Must(config.PutJSON(ctx, "c", point{[2]int{1, 2}}))(t)
+	Equal(t, string(Must(config.Get(ctx, "c"))(t).Value), `{"At":[1,2,3]}`)
+}
+
 func TestAMapKeepsLargeIntegers(t *testing.T) {
 	_, client := single(t)
 	ctx, config := Context(t), client.Config()

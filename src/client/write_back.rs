@@ -32,7 +32,8 @@ pub enum Defaults {
 /// The text to store when `after`, the JSON of a typed value, replaces `stored`. `round_trip` reads a text as the type and writes
 /// it again; `None` if it does not fit. A stored value that does not fit was not read through the type, and is replaced whole.
 ///
-/// Errors: `Refused` if an element of a list has fields that the type lacks, and it is unclear what has become of it.
+/// Errors: `Refused` if an element of a list has fields that the type lacks, and it is unclear what has become of it, or if
+/// the type does not read all elements of a list that has changed.
 pub fn write_back(
     stored: &str,
     after: &str,
@@ -42,7 +43,7 @@ pub fn write_back(
     let Some(before) = round_trip(stored) else { return Ok(after.into()) };
     let mut merger = Merger::new(defaults);
     let merged = merger.merge(stored, &before, after);
-    merger.check_orphan()?;
+    merger.check_nothing_lost()?;
     if merged == after {
         return Ok(merged);
     }
@@ -71,7 +72,7 @@ pub fn write_back(
     // The type reorders a list when it reads it, as a set does, so its elements are not at their stored positions.
     let mut merger = Merger { replaces_lists: true, ..Merger::new(Defaults::Write) };
     let merged = without_aliases(&mut merger);
-    merger.check_orphan()?;
+    merger.check_nothing_lost()?;
     Ok(merged)
 }
 
@@ -99,6 +100,8 @@ struct Merger {
     dropped: BTreeSet<String>,
     /// An extra of a list element that cannot be matched with certainty.
     orphan: Option<String>,
+    /// Whether a changed list has elements that the type does not read, as a set of partial elements does.
+    loses_elements: bool,
 }
 
 impl Merger {
@@ -110,10 +113,18 @@ impl Merger {
             extra_with_value: None,
             dropped: BTreeSet::new(),
             orphan: None,
+            loses_elements: false,
         }
     }
 
-    fn check_orphan(&self) -> Result<()> {
+    fn check_nothing_lost(&self) -> Result<()> {
+        if self.loses_elements {
+            return Err(Error::Refused(
+                "a changed list has more elements than the type reads; use a type that holds all of them, or write the value \
+                 without a type"
+                    .into(),
+            ));
+        }
         let Some(name) = &self.orphan else { return Ok(()) };
         Err(Error::Refused(format!(
             "an element of a list has the field {name:?}, which the type lacks, and it is unclear whether the element was edited, \
@@ -165,6 +176,7 @@ impl Merger {
         let before = elements(before)?;
         let after = elements(after)?;
         if stored.len() != before.len() {
+            self.loses_elements |= before != after && stored.iter().collect::<BTreeSet<_>>().len() > before.len();
             return None;
         }
         let old: Vec<String> = before.iter().copied().map(canonical).collect();
@@ -455,6 +467,20 @@ mod tests {
             let written = replace(r#"[{"paid":true,"count":1}]"#, unclear);
             assert_eq!(canonical(&written), unclear);
         }
+    }
+
+    #[test]
+    fn a_changed_list_loses_no_element_that_the_type_skips() {
+        #[derive(Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+        struct Tag {
+            n: u32,
+        }
+        let write = |stored, after| write_back(stored, after, Defaults::Write, round_trip::<BTreeSet<Tag>>);
+        let added = r#"[{"n":1},{"n":2}]"#;
+        assert_eq!(write(r#"[{"n":1},{"n":1}]"#, added).unwrap(), added);
+        let distinct = r#"[{"n":1,"by":"ann"},{"n":1,"by":"bo"}]"#;
+        assert!(matches!(write(distinct, added), Err(Error::Refused(_))));
+        assert_eq!(write(distinct, r#"[{"n":1}]"#).unwrap(), distinct);
     }
 
     #[test]

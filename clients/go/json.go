@@ -375,6 +375,9 @@ func fieldValues(element json.RawMessage) map[string]json.RawMessage {
 	}
 	unwrapped := map[string]json.RawMessage{}
 	for wrapper, content := range values {
+		if content[0] != '{' && content[0] != '[' {
+			return values
+		}
 		for name, value := range fieldValues(content) {
 			unwrapped[wrapper+"."+name] = value
 		}

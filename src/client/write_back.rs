@@ -329,7 +329,7 @@ fn fields(element: &str) -> BTreeMap<String, &str> {
         }
     };
     match values.first_key_value() {
-        Some((wrapper, &content)) if values.len() == 1 => {
+        Some((wrapper, &content)) if values.len() == 1 && content.starts_with(['{', '[']) => {
             fields(content).into_iter().map(|(name, value)| (format!("{wrapper}.{name}"), value)).collect()
         }
         _ => values,

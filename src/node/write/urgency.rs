@@ -6,7 +6,7 @@
 use meshstore_api::model::{
     Key, keyspace,
     proposal::{Action, Proposal},
-    transaction::{Compare, NumberField, Operation, Relation},
+    transaction::{Compare, NumberField, Operation, Relation, Transaction},
 };
 
 /// How urgent a proposal is. Each class has a queue of its own.
@@ -15,7 +15,7 @@ pub(crate) enum Urgency {
     /// It only keeps leases or a session alive.
     Renewal,
     /// It updates the observed state of a mesh (presence, link reports, engines), or opens the session that a process
-    /// needs to join. It may be large.
+    /// needs to join, or closes a retried call, which may have been urgent. It may be large.
     Observation,
     Bulk,
 }
@@ -29,6 +29,7 @@ impl Urgency {
             Action::KeepSession { .. } => Self::Renewal,
             Action::OpenSession { .. } => Self::Observation,
             _ if only_renews(proposal) => Self::Renewal,
+            _ if only_closes_call(proposal) => Self::Observation,
             _ if stored_keys(proposal).any(is_observation) => Self::Observation,
             _ => Self::Bulk,
         }
@@ -40,6 +41,16 @@ pub(crate) fn stored_keys(proposal: &Proposal) -> impl Iterator<Item = &Key> {
     let operations =
         if let Action::Transact(transaction) = &proposal.action { transaction.then.as_slice() } else { &[] };
     operations.iter().filter_map(|operation| if let Operation::Put { key, .. } = operation { Some(key) } else { None })
+}
+
+/// Whether a proposal only records in a session that a call is refused or changes nothing. That is how a retry ends whose earlier
+/// attempt was executed.
+fn only_closes_call(proposal: &Proposal) -> bool {
+    match &proposal.action {
+        Action::Refuse { .. } => true,
+        Action::Transact(transaction) => proposal.call.is_some() && *transaction == Transaction::default(),
+        _ => false,
+    }
 }
 
 /// Whether a proposal only keeps leases alive: it writes existing leases, each guarded by its create revision.
@@ -61,7 +72,7 @@ pub(crate) fn only_renews(proposal: &Proposal) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use meshstore_api::model::proposal::Guards;
+    use meshstore_api::model::proposal::{Call, Guards};
 
     use super::*;
 
@@ -75,11 +86,18 @@ mod tests {
     }
 
     #[test]
+    fn the_retry_of_an_executed_call_does_not_wait_behind_bulk_writes() {
+        let call = Some(Call { session: 1, sequence: 1, answered_below: 0, request: None });
+        for action in [Action::Refuse { reason: "nothing to change".into() }, Action::Transact(Transaction::default())]
+        {
+            let proposal = Proposal { principal: String::new(), call, guards: Guards::default(), action };
+            assert_eq!(Urgency::of(&proposal), Urgency::Observation);
+        }
+    }
+
+    #[test]
     fn only_writes_of_existing_leases_are_renewals() {
-        use meshstore_api::model::{
-            ScopeId,
-            transaction::{Put, Transaction},
-        };
+        use meshstore_api::model::{ScopeId, transaction::Put};
         let key = |keyspace| ScopeId::new(keyspace, 0).key(b"12345678");
         let put = |keyspace| Operation::Put { key: key(keyspace), put: Put::value("v") };
         let there = |keyspace, to| {

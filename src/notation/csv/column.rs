@@ -534,6 +534,14 @@ impl Column {
         }
     }
 
+    /// Whether a cell is not of the column's type, so that its line may be no data. A wrong date is rather a matter of the options.
+    pub(super) fn is_misfit(&self, cell: &str) -> bool {
+        let cell = escape::unmark_inside(cell);
+        let text = cell.trim();
+        let has_value = !text.is_empty() && !self.is_null(text);
+        has_value && !matches!(self.kind, Type::Date | Type::Datetime) && self.convert(&cell).is_err()
+    }
+
     fn convert(&self, cell: &str) -> Result<String, String> {
         let text = escape::unmark(cell).trim();
         let number = || match self.decimal.proven.unwrap_or_default() {

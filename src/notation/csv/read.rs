@@ -314,14 +314,11 @@ fn check_width(row: &Record, header: &Header, rows: &Rows, options: &ReadOptions
     }
 }
 
-/// Adds to the `error` about a cell of `row` the other lines that its column refuses, if the error offers to skip the line.
+/// Adds to the `error` about a cell of `row` the other lines whose cell is not of that column's type.
 fn with_other_lines(error: String, row: &Record, columns: &[Column], rows: &Rows, options: &ReadOptions) -> String {
-    let offers_to_skip = |column: &Column, row: &Record| {
-        column.value(row.line, cell(row, column)).is_err_and(|reason| reason.ends_with(options.names.skip_lines))
-    };
     match columns.iter().find(|column| column.value(row.line, cell(row, column)).is_err()) {
-        Some(column) if offers_to_skip(column, row) => {
-            rows.lines_where(|other| offers_to_skip(column, other)).extend_error(error, options)
+        Some(column) if column.is_misfit(cell(row, column)) => {
+            rows.lines_where(|other| column.is_misfit(cell(other, column))).extend_error(error, options)
         }
         _ => error,
     }

@@ -450,10 +450,10 @@ async fn every_kind_of_data_survives_an_upgrade_under_load_a_rollback_and_anothe
     verify_data(&cluster, &ledger, BYTES).await;
 }
 
-/// Reads a value with a binary, and waits until that binary lists the read among the audited calls.
-async fn audited_read(program: &Path, cluster: &Cluster, namespace: &str) {
-    run_program(program, cluster, &format!("kv list -n {namespace}"));
-    let is_listed = async || run_program(program, cluster, "audit list --json").contains(namespace).then_some(());
+/// Counts documents with a binary, and waits until that binary lists the read among the audited calls.
+async fn audited_read(program: &Path, cluster: &Cluster, item: &str) {
+    run_program(program, cluster, &format!("doc count shop.orders {{\"item\":\"{item}\"}}"));
+    let is_listed = async || run_program(program, cluster, "audit list --json").contains(item).then_some(());
     until("the read to be audited", is_listed).await;
 }
 
@@ -462,6 +462,7 @@ async fn audited_read(program: &Path, cluster: &Cluster, namespace: &str) {
 async fn the_previous_release_sees_the_whole_audit_trail_until_the_upgrade_is_finished() {
     let (old, new) = (released(), binary());
     let mut cluster = start_released_cluster().await;
+    run_program(&old, &cluster, "broker declare shop.orders --index item");
     audited_read(&old, &cluster, "read-before").await;
     roll(&mut cluster, &new, async || {}).await;
     audited_read(&new, &cluster, "read-between").await;

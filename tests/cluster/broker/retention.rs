@@ -37,10 +37,11 @@ fn id(document: &Json) -> String {
     document["_id"].as_str().unwrap().to_owned()
 }
 
-/// The ids of all archived documents, read with the CLI.
-fn archived(endpoints: &str) -> Vec<String> {
-    let documents = answered(&["--endpoints", endpoints, "data", "archive", "read", "shop.events"]);
-    documents.as_array().unwrap().iter().map(id).collect()
+/// The ids of all archived documents, read with the CLI, which must exit with `expected_code`.
+fn archived(endpoints: &str, expected_code: i32) -> Vec<String> {
+    let (code, documents, error) = run(&["--endpoints", endpoints, "data", "archive", "read", "shop.events", "--json"]);
+    assert_eq!(code, expected_code, "{error}");
+    serde_json::from_str::<Vec<Json>>(&documents).unwrap().iter().map(id).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -65,7 +66,8 @@ async fn an_archived_document_is_never_lost_though_leaders_are_killed() {
             Some(found.into_iter().map(|document| document.id).collect())
         })
         .await;
-        let archived = archived(&endpoints);
+        // The command cannot know that the killed node has no archives of its own.
+        let archived = archived(&endpoints, 4);
         let somewhere: BTreeSet<&String> = archived.iter().chain(&left).collect();
         assert_eq!(somewhere.len(), DOCUMENTS + round * 1_000, "{} archived, {} left", archived.len(), left.len());
         cluster.node(leader).start();
@@ -78,7 +80,7 @@ async fn an_archived_document_is_never_lost_though_leaders_are_killed() {
         events.set_retention(retention).await.unwrap();
     }
     until("all to be deleted", async || (events.count(&json!({})).await.ok()? == 0).then_some(())).await;
-    let archived = archived(&endpoints);
+    let archived = archived(&endpoints, 0);
     assert_eq!(archived.iter().collect::<BTreeSet<_>>().len(), DOCUMENTS + 3_000);
     let after = events.retention().await.unwrap();
     assert_eq!((after.deleted, after.archived), (DOCUMENTS as u64 + 3_000, DOCUMENTS as u64 + 3_000));

@@ -12,8 +12,8 @@ const servers = useServers();
 const unavailable = (pattern) => ({ name: 'Unavailable', message: expect.stringMatching(pattern) });
 
 /** A store with the value 1 under `k`. */
-async function filledStore(backend) {
-  const options = servers[backend].newStore();
+async function filledStore(backend, settings = {}) {
+  const options = { ...servers[backend].newStore(), ...settings };
   const values = (await openForTest(options)).namespace();
   await values.set('k', 1);
   return { options, name: options.name, values };
@@ -140,7 +140,7 @@ describe('redis', () => {
     await expect.poll(() => send('DBSIZE'), { timeout: 60_000 }).toBe(0);
     await limit('8mb');
     captureWarnings();
-    const { options, name, values } = await filledStore('redis');
+    const { options, name, values } = await filledStore('redis', { allowEviction: true });
     await send('DEL', `{${name}}:records`);
     const cause = new RegExp(`:records is missing: ${EVICTED.source}.* delete \\{${name}\\}:order`);
     await expectCallsToFail(values, cause);

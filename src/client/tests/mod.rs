@@ -185,6 +185,16 @@ async fn new_members_are_discovered_before_the_old_ones_leave() {
     assert_ne!(network.attempts().pop().unwrap().0, 1);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_lazy_client_discovers_the_members_from_a_node_that_cannot_serve() {
+    for failure in [Error::unavailable(Cause::NoLeader, "cut off"), Error::Unknown("removed".into())] {
+        let network = Network::with(3, 2);
+        network.script(1, (0..1_000).map(|_| Action::Fail(failure.clone())));
+        put(&network.client(&[1]).connect_lazy().unwrap()).await.unwrap();
+        assert_eq!(network.attempts().pop().unwrap().0, 2);
+    }
+}
+
 /// When an attempt's response was lost, the refusal of a later attempt does not say whether the first was executed.
 #[tokio::test(start_paused = true)]
 async fn a_write_denied_on_retry_has_an_unknown_outcome() {

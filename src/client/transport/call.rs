@@ -243,6 +243,9 @@ impl<'a> Call<'a> {
         tracing::debug!(call, %trace, endpoint = endpoint.address, attempt = self.attempts, %error, "attempt failed");
         self.failures.record(&endpoint.address, &error, failure_kind);
         self.on_failure(&endpoint, &error, kind.is_write);
+        if failure_kind == FailureKind::Rejected {
+            self.discover_other_nodes(&error);
+        }
         endpoint.pool.reconnect_if_refused(&error, started_at);
         let remaining = self.deadline.saturating_duration_since(Instant::now());
         self.failed_by_rotation =
@@ -307,6 +310,16 @@ impl<'a> Call<'a> {
         } else if matches!(error, Error::Unknown(_) | Error::DeadlineExceeded { .. }) {
             // A leader that does not complete requests may have lost its quorum without knowing it.
             endpoints.forget_leader(endpoint);
+        }
+    }
+
+    /// Asks for the members if a node could not serve this call, and the client has connected lazily. A node that was
+    /// cut off or removed still knows those that can.
+    fn discover_other_nodes(&self, error: &Error) {
+        let shared = &self.client.shared;
+        let could_not_serve = matches!(error, Error::Unavailable { .. } | Error::Unknown(_));
+        if could_not_serve && !matches!(self.preference, Preference::Only(_)) && !shared.endpoints.knows_members() {
+            shared.spawn_member_refresh();
         }
     }
 

@@ -144,6 +144,11 @@ impl Endpoints {
         lock(&self.table).all.clone()
     }
 
+    /// Whether any node has reported its status yet.
+    pub(crate) fn knows_members(&self) -> bool {
+        !lock(&self.table).nodes.is_empty()
+    }
+
     /// The endpoints to poll for the list of members: one in rotation, and those whose round trip is not yet trusted. If all were
     /// polled, these polls would make up half of an idle engine's calls.
     pub(crate) fn next_to_poll(&self) -> Vec<Arc<Endpoint>> {

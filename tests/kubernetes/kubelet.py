@@ -199,7 +199,8 @@ class Kubelet:
                 pod.project(maps, secrets)
                 pod.keep_running()
         self.dns.refresh()
-        # For `kubectl exec service/meshstore`, which picks a pod that is ready.
-        if ready := [pod for pod in pods.values() if pod.ready and pod not in gone]:
-            (self.home / "new").write_text(f'exec {shlex.join(ready[0].enter())} "$@"\n')
-            (self.home / "new").rename(self.home / "exec")
+        # For `kubectl exec`, which takes the name of a pod, or of the service and then picks a pod that is ready.
+        if ready := {pod.name: pod for pod in pods.values() if pod.ready and pod not in gone}:
+            for name, pod in {"meshstore": next(iter(ready.values())), **ready}.items():
+                (self.home / "new").write_text(f'exec {shlex.join(pod.enter())} "$@"\n')
+                (self.home / "new").rename(self.home / f"exec-{name}")

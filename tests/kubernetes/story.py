@@ -15,10 +15,11 @@ from kubelet import Kubelet, lasting
 FUNCTIONS = "".join(re.findall(r"^\w+\(\) \{(?: [^\n]*\}|\n.*?\n\})\n", MANUAL, re.MULTILINE | re.DOTALL))
 # `kubectl exec` needs a real kubelet. As with a container runtime, standard input is a pipe that belongs to the pod's user.
 KUBECTL = """#!/bin/bash
-[ "${{*:1:6}}" = "-n meshstore exec -i service/meshstore --" ] || exec {programs}/kubectl "$@"
-# The kubelet writes this file just after it has reported the first pod as ready.
-until [ -e {home}/exec ]; do sleep 0.05; done
-cat | {{ chown 65532 /dev/stdin; sh {home}/exec "${{@:7}}"; }}
+[ "${{*:1:4}}" = "-n meshstore exec -i" ] || exec {programs}/kubectl "$@"
+# The kubelet writes this file just after it has reported the pod as ready.
+enter={home}/exec-${{5#service/}}
+until [ -e "$enter" ]; do sleep 0.05; done
+cat | {{ chown 65532 /dev/stdin; sh "$enter" "${{@:7}}"; }}
 """
 
 
@@ -57,7 +58,7 @@ class Story:
         block = self.unused.pop(0)
         assert words in block, block
         # The calls may take longer than usual on a loaded machine.
-        return self.shell(re.sub(r"^mesh ", "mesh --timeout 2m ", block, flags=re.MULTILINE))
+        return self.shell(re.sub(r"^(POD=\S+ )?mesh ", r"\g<0>--timeout 2m ", block, flags=re.MULTILINE))
 
     def voters(self, *nodes: int) -> None:
         def are() -> bool:

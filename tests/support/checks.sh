@@ -55,7 +55,7 @@ need() {
 
 need_node() {
     need node npm
-    node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)' || skip "Node.js is older than version 20"
+    node -e 'process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)' || skip "Node.js is older than version 26"
 }
 
 # need_python MINOR: PYTHON, or else python3, must be at least version 3.MINOR.

@@ -1,14 +1,15 @@
 // A sortable table. For lists that the node sorts and paginates, leave `sortBy` unset on all columns.
 
-import { createTable, getCoreRowModel, getSortedRowModel, type SortingState } from '@tanstack/table-core';
 import type { ComponentChildren, JSX } from 'preact';
 import { useState } from 'preact/hooks';
+
+type SortValue = string | number | bigint;
 
 export interface Column<Row> {
   title: string;
   cell: (row: Row) => ComponentChildren;
   /** Makes the column sortable. */
-  sortBy?: (row: Row) => string | number | bigint;
+  sortBy?: (row: Row) => SortValue;
   isNumber?: boolean;
 }
 
@@ -21,27 +22,31 @@ interface TableProps<Row> {
   rowKey?: (row: Row) => string;
 }
 
+interface Sorting {
+  column: number;
+  order: 'ascending' | 'descending';
+}
+
 export function Table<Row>({ label, columns, rows, rowKey }: TableProps<Row>): JSX.Element {
-  const [sorting, setSorting] = useState<SortingState>([]);
-  const table = createTable<Row>({
-    data: rows,
-    columns: columns.map(({ sortBy }, index) => ({ id: String(index), accessorFn: sortBy, sortingFn: 'basic' })),
-    getRowId: rowKey,
-    state: { sorting, columnPinning: {} },
-    onSortingChange: setSorting,
-    onStateChange: () => undefined,
-    autoResetAll: false,
-    getCoreRowModel: getCoreRowModel(),
-    getSortedRowModel: getSortedRowModel(),
-    renderFallbackValue: null,
-  });
-  const heads = columns.map(({ title, sortBy, isNumber }, index) => {
-    const column = table.getColumn(String(index));
-    const order = column?.getIsSorted();
-    const sort = order ? (order === 'asc' ? 'ascending' : 'descending') : undefined;
+  const [sorting, setSorting] = useState<Sorting>();
+  const sorted = [...rows.entries()];
+  const sortValue = sorting && columns[sorting.column]?.sortBy;
+  if (sortValue) {
+    const sign = sorting.order === 'ascending' ? 1 : -1;
+    sorted.sort(([, a], [, b]) => sign * compare(sortValue(a), sortValue(b)));
+  }
+  const heads = columns.map(({ title, sortBy, isNumber }, column) => {
+    const order = sorting?.column === column ? sorting.order : undefined;
+    const toggle = (): void => {
+      // Text starts from A, and numbers from the largest. The second click reverses that, and the third ends the sort.
+      const isText = rows.some((row) => typeof sortBy?.(row) === 'string');
+      const orders = isText ? (['ascending', 'descending'] as const) : (['descending', 'ascending'] as const);
+      const next = orders[order ? orders.indexOf(order) + 1 : 0];
+      setSorting(next && { column, order: next });
+    };
     return (
-      <th key={index} scope="col" class={isNumber ? 'number' : undefined} aria-sort={sort}>
-        {sortBy ? <button onClick={() => column?.toggleSorting()}>{title}</button> : title}
+      <th key={column} scope="col" class={isNumber ? 'number' : undefined} aria-sort={order}>
+        {sortBy ? <button onClick={toggle}>{title}</button> : title}
       </th>
     );
   });
@@ -52,11 +57,11 @@ export function Table<Row>({ label, columns, rows, rowKey }: TableProps<Row>): J
           <tr>{heads}</tr>
         </thead>
         <tbody>
-          {table.getRowModel().rows.map(({ id, original }) => (
-            <tr key={id}>
+          {sorted.map(([position, row]) => (
+            <tr key={rowKey?.(row) ?? position}>
               {columns.map(({ cell, isNumber }, index) => (
                 <td key={index} class={isNumber ? 'number' : undefined}>
-                  {cell(original)}
+                  {cell(row)}
                 </td>
               ))}
             </tr>
@@ -65,4 +70,8 @@ export function Table<Row>({ label, columns, rows, rowKey }: TableProps<Row>): J
       </table>
     </div>
   );
+}
+
+function compare(a: SortValue, b: SortValue): number {
+  return Number(a > b) - Number(a < b);
 }

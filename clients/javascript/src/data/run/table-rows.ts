@@ -11,8 +11,6 @@ import type { TableDefinition } from '../schema/table.js';
 import { chunks, keyChunks, MAX_ITEMS } from './chunks.js';
 import type { Filter } from './filter.js';
 
-const STRING_OR_NUMBER = /("[^"\\]*(?:\\.[^"\\]*)*")|-?\d[\d.eE+-]*/g;
-
 export type Values = ReadonlyMap<Column, Value | null>;
 
 export interface Change {
@@ -123,8 +121,7 @@ function membersOf(document: unknown): Members {
     if (!Object.hasOwn(plain, name)) return null;
     if (type === ANY_JSON) return (withBigints ??= parseExact(text) as typeof plain)[name] ?? null;
     if (!type?.isExact) return plain[name] ?? null;
-    // In Node.js 20, `JSON.parse` does not expose the source text of a number, so numbers are quoted first.
-    exact ??= JSON.parse(text.replace(STRING_OR_NUMBER, (token, string) => string ?? `"${token}"`)) as typeof plain;
+    exact ??= JSON.parse(text, (_, value, { source }) => (typeof value === 'number' ? source : value)) as typeof plain;
     return exact[name] ?? null;
   };
 }

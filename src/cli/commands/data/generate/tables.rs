@@ -102,7 +102,7 @@ async fn load(paths: &[PathBuf]) -> Result<Vec<Table>, Failure> {
         .kill_on_drop(true)
         .status()
         .await
-        .map_err(|error| Failure::Failed(format!("--tables needs Node.js 20 or later: cannot run node: {error}")))?;
+        .map_err(|error| Failure::Failed(format!("--tables needs Node.js 26 or later: cannot run node: {error}")))?;
     let script_output = std::fs::read(output_file.path())?;
     let reason = match serde_json::from_slice(&script_output) {
         Ok(ScriptOutput::Tables(tables)) => return Ok(tables),

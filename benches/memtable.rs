@@ -12,7 +12,7 @@ use meshstore_store::{
     file::{FileKind, Reader, Writer},
     memtable::Memtable,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 const RECORDS: u64 = 200_000;
 

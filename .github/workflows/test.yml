@@ -21,7 +21,7 @@ jobs:
     timeout-minutes: 180
     # As root on Debian, scripts/test installs what it needs. Its faults need mounts, loop devices and network namespaces.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
       volumes:
         - /dev:/dev
@@ -31,7 +31,7 @@ jobs:
           fetch-depth: 0 # the upgrade test builds the latest release
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

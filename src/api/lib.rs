@@ -6,6 +6,7 @@ pub mod model;
 pub mod proto;
 pub mod redact;
 pub mod telemetry;
+pub mod tls;
 pub mod uptime;
 
 pub use error::{Error, Result};

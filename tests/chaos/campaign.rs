@@ -13,7 +13,7 @@ use std::{
 
 use meshstore_check::workloads;
 use meshstore_test_support::lasting::Scenario;
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use super::{
     nemesis::{self, Nemesis},

@@ -3,7 +3,7 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{
     cluster::{Cluster, Settings, copy, fresh, within},

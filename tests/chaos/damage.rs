@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 /// A kind of damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

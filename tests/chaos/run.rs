@@ -9,7 +9,7 @@ use meshstore_check::{
     workloads,
 };
 use meshstore_test_support::lasting::Scenario;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{
     cluster::{Cluster, Settings, fresh},

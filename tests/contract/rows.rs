@@ -15,7 +15,7 @@ use meshstore::{
     },
 };
 use meshstore_test_support::nodes::Nodes;
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use serde_json::{Value as Json, json};
 
 const CASES: u64 = 24;

@@ -2,8 +2,6 @@
 //!
 //! It reads one command per line from standard input, and stops at end of input. It prints a line for each event.
 
-#![expect(clippy::print_stdout, reason = "the suite reads the output")]
-
 use std::{env, io, thread, time::Duration};
 
 use meshstore::{

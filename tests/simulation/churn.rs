@@ -10,7 +10,7 @@ use std::{
 
 use meshstore::{Client, Error};
 use meshstore_test_support::sim_disk::Loss;
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use tokio::sync::Notify;
 
 use super::{

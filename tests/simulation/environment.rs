@@ -16,7 +16,7 @@ use meshstore_platform::{
     executor::{Executor, Running, Signal, Step, Worker},
 };
 use meshstore_test_support::{sim_disk::SimDisk, simulated::SimNet};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::faults::DISK_STEP;
 

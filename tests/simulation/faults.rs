@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use meshstore_test_support::{lasting::Lasting, sim_disk::Loss};
 use rand::{
-    Rng,
+    RngExt,
     rngs::StdRng,
     seq::{IndexedRandom, SliceRandom},
 };

@@ -31,7 +31,7 @@ use meshstore_test_support::{
     sim_disk::{Loss, SimDisk},
 };
 use openraft::entry::RaftEntry;
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 use tokio::sync::Notify;
 
 use super::{

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use meshstore_dev::{Links, Party};
-use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 
 /// How far a wrong clock is ahead.
 pub const YEAR_MS: i64 = 365 * 86_400_000;

@@ -20,7 +20,7 @@ use std::{
 };
 
 use meshstore_platform::disk::{Disk, File, OpenMode};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::Xoshiro256PlusPlus};
 
 /// Unit of atomic writes, in bytes.
 pub const PAGE: usize = 512;
@@ -50,7 +50,7 @@ struct Inner {
     /// Number of crashes. A handle from an earlier epoch belongs to a dead process.
     epoch: u64,
     dead: bool,
-    rng: StdRng,
+    rng: Xoshiro256PlusPlus,
     loss: Loss,
     capacity: Option<u64>,
     /// Bytes reserved for files but not written, by path. Crashes and renames do not change them.
@@ -117,7 +117,7 @@ impl SimDisk {
             next: 2,
             epoch: 0,
             dead: false,
-            rng: StdRng::seed_from_u64(seed),
+            rng: Xoshiro256PlusPlus::seed_from_u64(seed),
             loss: Loss::Everything,
             capacity: None,
             allocated: BTreeMap::new(),
@@ -144,7 +144,7 @@ impl SimDisk {
 
     /// Restarts the random choices from another seed.
     pub fn reseed(&self, seed: u64) {
-        self.inner().rng = StdRng::seed_from_u64(seed);
+        self.inner().rng = Xoshiro256PlusPlus::seed_from_u64(seed);
     }
 
     /// Sets how much data later crashes lose.
@@ -415,7 +415,7 @@ impl Directory {
         self.pending.clear();
     }
 
-    fn crash(&mut self, loss: Loss, rng: &mut StdRng) {
+    fn crash(&mut self, loss: Loss, rng: &mut Xoshiro256PlusPlus) {
         for changes in std::mem::take(&mut self.pending) {
             let retained = match loss {
                 Loss::Everything => false,
@@ -465,7 +465,7 @@ impl Contents {
         }
     }
 
-    fn crash(&mut self, loss: Loss, rng: &mut StdRng) {
+    fn crash(&mut self, loss: Loss, rng: &mut Xoshiro256PlusPlus) {
         self.locked = None;
         let outcome = match loss {
             Loss::Everything => 0,

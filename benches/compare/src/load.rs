@@ -16,7 +16,7 @@ use bytes::Bytes;
 use clap::ValueEnum;
 use hdrhistogram::Histogram;
 use rand::{
-    Rng, RngCore, SeedableRng,
+    Rng, RngExt, SeedableRng,
     distr::{Alphanumeric, SampleString},
     rngs::StdRng,
 };

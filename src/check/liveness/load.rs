@@ -9,7 +9,7 @@ use meshstore_etcd::wire::{
     CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, PutRequest, RequestOp, TxnRequest, path,
 };
 use prost::Message;
-use rand::{RngCore as _, SeedableRng as _, rngs::StdRng};
+use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::{Request, Status, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;

@@ -4,7 +4,7 @@ use meshstore_check::history::{
     Operation, Outcome, Recorder,
     expiry::{Call, Reply, check},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{accepts_and_rejects, generate::choose};
 

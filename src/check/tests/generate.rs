@@ -2,7 +2,7 @@
 //! its end. Some replies get lost, before or after the call was executed; some calls are refused.
 
 use meshstore_check::history::{Operation, Outcome, Recorder};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 /// The parameters of a history.
 pub struct Plan {

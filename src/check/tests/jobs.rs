@@ -6,7 +6,7 @@ use meshstore_check::history::{
     Operation,
     jobs::{Call, Reply, check},
 };
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use crate::{
     accepts_and_rejects,
@@ -124,7 +124,7 @@ fn overlooked(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     // and was taken only afterwards.
     let unknown =
         (0..history.len()).find(|at| matches!(history[*at].call, Call::Take(_)) && history[*at].reply().is_none());
-    let end = unknown.map_or(history.len(), |at| at);
+    let end = unknown.unwrap_or(history.len());
     let mut found = Vec::new();
     for at in 0..end {
         if matches!(history[at].reply(), Some(Reply::Taken(Some(_)))) {

@@ -7,7 +7,7 @@ use meshstore_check::history::{
     },
     lock,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{accepts_and_rejects, generate::choose};
 

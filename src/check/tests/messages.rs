@@ -4,7 +4,7 @@ use meshstore_check::history::{
     Operation, Outcome,
     messages::{Call, Filter, Listed, Message, Reply, check, text},
 };
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use crate::{
     accepts_and_rejects,

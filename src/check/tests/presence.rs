@@ -6,7 +6,7 @@ use meshstore_check::history::{
     Operation,
     presence::{Call, Reply, check, low_bits},
 };
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use crate::{
     accepts_and_rejects,

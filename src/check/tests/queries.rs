@@ -6,7 +6,7 @@ use meshstore_check::history::{
     Operation,
     query::{Call, Reply, Row, check},
 };
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use crate::{
     accepts_and_rejects,

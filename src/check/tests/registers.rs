@@ -6,7 +6,7 @@ use meshstore_check::history::{
     Operation, Outcome,
     linearizable::{Action, Call, Reply, Value, check},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{
     accepts_and_rejects,

@@ -4,7 +4,7 @@ use meshstore_check::history::{
     Operation, Outcome,
     topology::{Call, Reply, check},
 };
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use crate::{
     accepts_and_rejects,

@@ -6,7 +6,7 @@ use meshstore_check::history::{
     Moment, Operation, Outcome,
     watch::{Call, Change, Event, Reply, Values, check},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{
     accepts_and_rejects,

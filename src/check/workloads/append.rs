@@ -14,7 +14,7 @@ use meshstore_client::{
     Broker, Client, Declaration, Document, Documents, IndexSpec, InteractiveTransaction, Isolation, KeyFilter,
     OpenTransaction, Set, SortField, Value,
 };
-use rand::Rng;
+use rand::RngExt;
 use serde_json::{Value as Json, json};
 
 use super::{Worker, Workload};

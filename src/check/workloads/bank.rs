@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use futures_util::future::BoxFuture;
 use meshstore_api::Result;
 use meshstore_client::{Client, Condition, RecordId, Transaction};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Worker, Workload, number};
 use crate::history::{

@@ -12,7 +12,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use meshstore_api::{Error, Result};
 use meshstore_client::{Client, Declaration, Document, Documents};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::{Value as Json, json};
 
 use super::{Worker, Workload};

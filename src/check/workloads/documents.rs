@@ -16,7 +16,7 @@ use meshstore_client::{
     AuditFilter, Client, Declaration, Document, Documents as Collection, FindAndUpdate, IndexSpec, Modification, Page,
     SortField,
 };
-use rand::Rng;
+use rand::RngExt;
 use serde_json::{Value as Json, json};
 
 use super::{Worker, Workload, query::changed};

@@ -7,7 +7,7 @@ use meshstore_api::{
     Error, Result,
     proto::v1::{KeepSessionRequest, OpenSessionRequest, session_client::SessionClient},
 };
-use rand::Rng;
+use rand::RngExt;
 
 use super::{
     Worker, Workload,

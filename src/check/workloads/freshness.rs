@@ -12,7 +12,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use meshstore_api::Result;
 use meshstore_client::{Client, PageRequest, ReadMode};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Worker, Workload};
 use crate::history::{

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use meshstore_api::Result;
 use meshstore_client::{Client, LogEntry, Message, MessageFilter, OpenTransaction, consensus_log::Indexes};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Worker, Workload, number};
 use crate::history::{

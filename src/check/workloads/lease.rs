@@ -8,7 +8,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use meshstore_api::{Error, Result};
 use meshstore_client::{Change, PageRequest, ReadMode, Transaction};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Worker, Workload};
 use crate::history::{

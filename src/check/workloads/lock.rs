@@ -11,7 +11,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use meshstore_api::{Error, Result};
 use meshstore_client::{Client, Fence, ReadMode};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Worker, Workload};
 use crate::history::{

@@ -12,7 +12,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use meshstore_api::Result;
 use meshstore_client::{Client, Delivery, Mailbox, Message, MessageFilter, ReadMode, Stored, mailbox::Mail};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Worker, Workload, number};
 use crate::history::{

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use meshstore_api::{Error, Result};
 use meshstore_client::{self as client, MessageFilter, PageRequest, Stored};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Worker, Workload, number};
 use crate::history::{

@@ -41,7 +41,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use meshstore_api::Result;
 use meshstore_client::Client;
-use rand::{Rng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, rngs::StdRng, seq::SliceRandom};
 use tonic::transport::Channel;
 
 use crate::{

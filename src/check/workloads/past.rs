@@ -9,7 +9,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use meshstore_api::{Error, Result};
 use meshstore_client::{Changed, Client, Event, HistoryLimits, HistoryTarget, Keys, PageRequest, Target, Watched};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Worker, Workload};
 use crate::history::{

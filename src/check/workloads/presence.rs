@@ -10,7 +10,7 @@ use meshstore_client::{
     presence::{Graph, Link},
     topology::{JoinPolicy, MeshChange, NodeChange, NodeSpec, Spec},
 };
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Worker, Workload};
 use crate::history::{

@@ -9,7 +9,7 @@ use std::sync::{
 use futures_util::future::BoxFuture;
 use meshstore_api::{Error, Result};
 use meshstore_client::{Client, Entry, Filter, Kv, Operator, Page, Set, SortField, Value};
-use rand::Rng;
+use rand::RngExt;
 use serde::Deserialize;
 
 use super::{Worker, Workload};

@@ -11,7 +11,7 @@ use std::sync::{
 use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use meshstore_api::{Error, Result};
 use meshstore_client::{Client, Condition, RecordId, Transaction};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Worker, Workload, etcd, number};
 use crate::{

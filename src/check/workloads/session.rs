@@ -11,7 +11,7 @@ use meshstore_api::{
         session_client::SessionClient,
     },
 };
-use rand::Rng;
+use rand::RngExt;
 
 use super::{
     Worker, Workload,

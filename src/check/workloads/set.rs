@@ -7,7 +7,7 @@ use std::sync::{
 
 use futures_util::future::BoxFuture;
 use meshstore_api::Result;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Worker, Workload, number};
 use crate::history::{

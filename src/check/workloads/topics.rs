@@ -12,7 +12,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use meshstore_api::Result;
 use meshstore_client::{Client, Delivery, Mailbox, ReadMode, mailbox::Mail};
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::Instant;
 
 use super::{Worker, Workload, number};
@@ -87,7 +87,7 @@ impl Topics {
             return;
         }
         let next = |count| (count < MAX_MAILBOXES).then_some(count + 1);
-        let Ok(mailbox) = self.mailboxes.fetch_update(Ordering::SeqCst, Ordering::SeqCst, next) else { return };
+        let Ok(mailbox) = self.mailboxes.try_update(Ordering::SeqCst, Ordering::SeqCst, next) else { return };
         let subscribe = async {
             let written = open(&worker.client, mailbox).subscribe(pattern(mailbox)).await?;
             Ok(Some(Reply::Done { revision: written.revision }))

@@ -12,7 +12,7 @@ use meshstore_client::{
         Spec, Topology as Handle,
     },
 };
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 
 use super::{Worker, Workload};
 use crate::history::{

@@ -11,7 +11,7 @@ use std::sync::{
 use futures_util::future::BoxFuture;
 use meshstore_api::{Error, Result};
 use meshstore_client::{Client, Condition, Kv, Set, Value};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Worker, Workload};
 use crate::history::{

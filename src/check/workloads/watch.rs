@@ -15,7 +15,7 @@ use meshstore_client::{
     self as client, Filter, Isolation, Keys, PageRequest, RecordId, Set, Stored, Target, Transaction, Value,
     WatchBuilder, Watched,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{Worker, Workload, number};
 use crate::history::{

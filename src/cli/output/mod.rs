@@ -151,7 +151,7 @@ impl List {
 /// Renders a table, no wider than the terminal; without a header if there are no `columns`.
 pub(crate) fn table(columns: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
+    table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
     if let Some(width) = terminal_width() {
         table.set_width(width);
     }

@@ -36,7 +36,7 @@ impl ServerIdVerifier {
         }
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(ca_certs_of(trust_domain(pattern).unwrap_or_default(), bundle)?);
-        let algorithms = crypto::ring::default_provider().signature_verification_algorithms;
+        let algorithms = meshstore_api::tls::provider().signature_verification_algorithms;
         Ok(Self { pattern: pattern.into(), roots, algorithms })
     }
 

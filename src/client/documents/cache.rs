@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    convert::Infallible,
     fmt,
     sync::{Arc, PoisonError, RwLock, RwLockReadGuard},
     time::Duration,
@@ -181,11 +180,7 @@ fn apply<T>(documents: &mut BTreeMap<String, Arc<T>>, Change { id, document }: C
 }
 
 /// Applies changes until the watch ends.
-async fn follow<T: DeserializeOwned>(
-    shared: &Shared<T>,
-    mut watch: Watch,
-    applied: &watch::Sender<u64>,
-) -> Result<Infallible> {
+async fn follow<T: DeserializeOwned>(shared: &Shared<T>, mut watch: Watch, applied: &watch::Sender<u64>) -> Result<!> {
     loop {
         let revision = match watch.next().await? {
             Event::Changes { revision, changes, resynced } => {

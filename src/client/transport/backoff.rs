@@ -56,7 +56,7 @@ impl Jitter {
 /// all generate the same trace ids.
 fn fresh_seed() -> u64 {
     let mut bytes = [0; 8];
-    match rustls::crypto::ring::default_provider().secure_random.fill(&mut bytes) {
+    match meshstore_api::tls::provider().secure_random.fill(&mut bytes) {
         Ok(()) => u64::from_le_bytes(bytes),
         Err(_) => RandomState::new().hash_one(std::process::id()),
     }

@@ -17,7 +17,7 @@ pub use self::document::document;
 
 fn options() -> Options {
     serde_saphyr::options! {
-        strict_booleans: true, underscored_numbers_as_strings: true, leading_zero_numbers_as_strings: true, with_snippet: false,
+        strict_booleans: true, allow_numeric_underscores: false, leading_zero_numbers_as_strings: true, with_snippet: false,
     }
 }
 

@@ -33,7 +33,7 @@ impl ReadAhead {
     /// Reserves memory for one read of this many histories. The reservation is empty if the budget is exhausted.
     pub(super) fn reserve(&self, histories: usize) -> Reservation {
         let requested = histories * 2 * COMMITS_BYTES as usize;
-        let is_granted = self.0.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(requested)).is_ok();
+        let is_granted = self.0.try_update(Relaxed, Relaxed, |free| free.checked_sub(requested)).is_ok();
         Reservation { free_bytes: Arc::clone(&self.0), bytes: if is_granted { requested } else { 0 } }
     }
 }

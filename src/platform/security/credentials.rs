@@ -13,7 +13,7 @@ use meshstore_api::{
 use rustls::{
     CertificateError, ClientConfig, OtherError, ServerConfig, SupportedProtocolVersion,
     client::{Resumption, verify_server_name},
-    crypto::{CryptoProvider, ring},
+    crypto::CryptoProvider,
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
     server::{NoServerSessionStorage, ParsedCertificate, danger::ClientCertVerifier},
     time_provider::TimeProvider,
@@ -74,7 +74,7 @@ impl Credentials {
         let key = PrivateKeyDer::from_pem_slice(pem.key.as_bytes())
             .map_err(|error| format!("the key is not PEM: {error}"))?;
         let time = Arc::new(Time(Arc::clone(clock)));
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(meshstore_api::tls::provider());
 
         let verifier = |is_mandatory| Arc::new(CallerVerifier { trust: Arc::clone(&trust), is_mandatory });
         let Certified { name, until_ms } = check_node_certificate(&chain, &trust, node, clock.wall_ms())?;

@@ -13,10 +13,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PublicKeyData, SanType,
 };
-use rustls::{
-    crypto::ring,
-    pki_types::{CertificateDer, pem::PemObject},
-};
+use rustls::pki_types::{CertificateDer, pem::PemObject};
 use time::OffsetDateTime;
 use x509_parser::{extensions::GeneralName, parse_x509_certificate};
 
@@ -173,7 +170,7 @@ fn is_signed_by(cert: &[u8], ca: &[u8]) -> bool {
     let Ok((_, cert)) = parse_x509_certificate(cert) else { return false };
     let Ok((_, ca)) = parse_x509_certificate(ca) else { return false };
     let key = &ca.public_key().subject_public_key.data;
-    let mut algorithms = ring::default_provider().signature_verification_algorithms.all.iter();
+    let mut algorithms = meshstore_api::tls::provider().signature_verification_algorithms.all.iter();
     algorithms.any(|algorithm| {
         algorithm.verify_signature(key, cert.tbs_certificate.as_ref(), &cert.signature_value.data).is_ok()
     })

@@ -9,7 +9,6 @@ use std::{
 
 use rustls::{
     ClientConfig, RootCertStore,
-    crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     version::TLS13,
 };
@@ -113,7 +112,7 @@ impl TestPki {
         let chain = vec![CertificateDer::from_pem_file(other.path(&format!("{name}.crt"))).unwrap()];
         let key = PrivateKeyDer::from_pem_file(other.path(&format!("{name}.key"))).unwrap();
         let time = Arc::new(credentials::Time(self.clock.clone()));
-        let config = ClientConfig::builder_with_details(Arc::new(ring::default_provider()), time);
+        let config = ClientConfig::builder_with_details(Arc::new(meshstore_api::tls::provider()), time);
         let config = config.with_protocol_versions(&[&TLS13]).unwrap().with_root_certificates(roots);
         Arc::new(config.with_client_auth_cert(chain, key).unwrap())
     }

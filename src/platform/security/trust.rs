@@ -12,7 +12,7 @@ use rustls::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
-    crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
+    crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
     pki_types::{CertificateDer, ServerName, UnixTime},
     server::{
         ParsedCertificate, WebPkiClientVerifier,
@@ -65,7 +65,7 @@ impl Anchors {
         }
         let roots = Arc::new(roots);
         let builder =
-            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::new(ring::default_provider()));
+            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::new(meshstore_api::tls::provider()));
         let verifier = builder.build().map_err(|_| format!("there is no certificate in {name}"))?;
         Ok(Self { roots, verifier })
     }
@@ -76,7 +76,7 @@ impl Trust {
         let ca = pem.ca.as_ref().map(|ca| Anchors::parse("ca", ca)).transpose()?;
         let bundles = anchors_by_domain(&tls.spiffe, &pem.bundles)?;
         let hints = ca.iter().chain(bundles.values()).flat_map(|anchors| anchors.roots.subjects()).collect();
-        let algorithms = ring::default_provider().signature_verification_algorithms;
+        let algorithms = meshstore_api::tls::provider().signature_verification_algorithms;
         Ok(Self { ca, bundles, domains: tls.spiffe.clone(), common_names: tls.common_names, hints, algorithms })
     }
 

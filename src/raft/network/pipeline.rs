@@ -8,7 +8,6 @@
 
 use std::{
     collections::VecDeque,
-    convert::Infallible,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -230,7 +229,7 @@ struct Incoming<'s, D> {
     last_response_at: Instant,
     ttl: Duration,
     /// Dropping this ends the request stream. Conversely, it is closed once the request stream has ended.
-    open: oneshot::Sender<Infallible>,
+    open: oneshot::Sender<!>,
 }
 
 impl<D> Incoming<'_, D> {

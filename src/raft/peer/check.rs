@@ -305,7 +305,7 @@ fn refusal<R: Default>(path: &str, status: Status) -> Response<R> {
 mod tests {
     //! Tests with valid and invalid callers of every kind.
 
-    use std::{collections::BTreeMap, convert::Infallible};
+    use std::collections::BTreeMap;
 
     use meshstore_platform::net::Certified;
     use tonic::{Code, body::Body};
@@ -359,7 +359,7 @@ mod tests {
         let service = layer.layer(tower::service_fn(|request: Request<Body>| async move {
             let mut response = Response::new(Body::empty());
             response.extensions_mut().insert(request.extensions().get::<Caller>().copied());
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         }));
         let mut request = Request::builder().uri(format!("http://node{path}")).body(Body::empty()).unwrap();
         *request.headers_mut() = headers;

@@ -14,7 +14,7 @@ use meshstore_store::codec::{
 };
 use meshstore_test_support::sim_disk::SimDisk;
 use openraft::entry::RaftEntry;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::replica::{ObservedState, Replica};
 

@@ -39,7 +39,7 @@ pub(super) fn open(bucket: &str, options: &str) -> Result<Bucket, String> {
     let environment: Vec<_> = std::env::vars_os().filter_map(text).collect();
     let settings = settings(bucket, options, &environment)?;
     // The implementation of TLS is chosen once for the whole process; an error means that it is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = meshstore_api::tls::provider().install_default();
     let proxy = proxy(&settings);
     Ok(Bucket { store: settings.build().map_err(|error| error.to_string())?, proxy })
 }
@@ -52,7 +52,7 @@ fn proxy(settings: &AmazonS3Builder) -> Option<String> {
     let matcher = match setting(AmazonS3ConfigKey::Client(ClientConfigKey::ProxyUrl)) {
         Some(url) => {
             let excluded = setting(AmazonS3ConfigKey::Client(ClientConfigKey::ProxyExcludes));
-            Matcher::builder().all(url).no(excluded.unwrap_or_default()).build()
+            Matcher::builder().all(url).no(excluded.unwrap_or_default()).build_lossy()
         }
         None => Matcher::from_system(),
     };

@@ -18,7 +18,6 @@ pub(crate) mod waiting;
 pub mod web;
 
 use std::{
-    convert::Infallible,
     sync::Arc,
     task::{Context, Poll},
 };
@@ -28,7 +27,7 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use tonic::body::Body;
 use tower::Service;
 
-type Responding = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+type Responding = BoxFuture<'static, Result<Response<Body>, !>>;
 
 /// The service behind a listener. Cheap to clone, since the HTTP library clones it for each request.
 #[derive(Clone)]
@@ -38,7 +37,7 @@ impl Api {
     /// The service must always be ready.
     pub(crate) fn new<S>(service: S) -> Self
     where
-        S: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send + 'static>,
+        S: Service<Request<Body>, Response = Response<Body>, Error = !, Future: Send + 'static>,
         S: Clone + Send + Sync + 'static,
     {
         Self(Arc::new(move |request| service.clone().call(request).boxed()))
@@ -47,10 +46,10 @@ impl Api {
 
 impl Service<Request<Body>> for Api {
     type Response = Response<Body>;
-    type Error = Infallible;
+    type Error = !;
     type Future = Responding;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 

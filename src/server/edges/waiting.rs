@@ -3,7 +3,7 @@
 //! With the port closed, such a node would look dead. So it refuses every call as `UNAVAILABLE`, which clients retry just the
 //! same, and says which nodes it is waiting for. `/readyz` says the same, so callers need no credentials.
 
-use std::{convert::Infallible, future::pending, time::Duration};
+use std::{future::pending, time::Duration};
 
 use http::{Request, Response};
 use meshstore_api::{Error, error::Cause};
@@ -27,20 +27,19 @@ pub(crate) async fn refuse_calls(
     address: &str,
     web: Web,
     mut waiting: watch::Receiver<Option<String>>,
-) -> Infallible {
+) -> ! {
     if waiting.wait_for(Option::is_some).await.is_err() {
-        return pending().await;
+        pending::<!>().await;
     }
     tokio::time::sleep(GRACE).await;
     // If the address is taken, the node reports that when it starts to serve.
-    let Ok(socket) = environment.net.listen(address).await else { return pending().await };
+    let Ok(socket) = environment.net.listen(address).await else { pending().await };
     let unavailable = move || {
         let reason = waiting.borrow().clone().unwrap_or_else(|| "the node is starting".into());
         Status::from(Error::unavailable(Cause::Starting, reason))
     };
     let grpc_status = unavailable.clone();
-    let refuse =
-        move |_: Request<Body>| std::future::ready(Ok::<Response<Body>, Infallible>(grpc_status().into_http()));
+    let refuse = move |_: Request<Body>| std::future::ready(Ok::<Response<Body>, !>(grpc_status().into_http()));
     let calls = web.layer(service_fn(refuse));
     let api = Api::new(service_fn(move |request: Request<Body>| {
         let calls = calls.clone();

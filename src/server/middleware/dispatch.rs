@@ -151,12 +151,7 @@ impl Handlers {
     /// Registers a service that is implemented with tonic, such as health or reflection.
     pub(crate) fn service<S>(&mut self, path: &str, service: S)
     where
-        S: Service<
-                http::Request<Body>,
-                Response = http::Response<Body>,
-                Error = std::convert::Infallible,
-                Future: Send,
-            >,
+        S: Service<http::Request<Body>, Response = http::Response<Body>, Error = !, Future: Send>,
         S: Clone + Send + Sync + 'static,
     {
         let handler = move |_, request| service.clone().oneshot(request).map(|Ok(response)| response).boxed();

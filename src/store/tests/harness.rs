@@ -24,7 +24,7 @@ use meshstore_store::{
     engine::Pair,
     integrity::{Audit, Auditor, ScopeAccount},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::sync::watch;
 
 pub const CLUSTER: u128 = 0xC1;

@@ -11,7 +11,7 @@ use meshstore_store::{
     file::Reader,
 };
 use meshstore_test_support::sim_disk::SimDisk;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{
     harness::{Bench, CLUSTER, COMPACTOR, Content, FLUSHER, MERGER, Model, key, key_of, noise, options, unindexed_key},

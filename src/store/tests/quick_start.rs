@@ -4,7 +4,7 @@ use std::{fs, ops::Range, path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
 use meshstore_platform::disk::RealDisk;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{
     harness::{Bench, COMPACTOR, MERGER, Model, key, key_of, latest, value},

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meshstore_store::{EngineKind, Options};
 use meshstore_test_support::sim_disk::SimDisk;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{
     harness::{Bench, COMPACTOR, FLUSHER, MERGER, Model, key, options, unindexed_key, value},

@@ -6,7 +6,7 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Nemesis, World};
 use crate::chaos::{

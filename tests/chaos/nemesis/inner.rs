@@ -6,7 +6,7 @@ use std::time::Duration;
 use meshstore_dev::{Drift, NodeFaults};
 use meshstore_platform::{Clock as _, clock::RealClock};
 use meshstore_test_support::lasting::YEAR_MS;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Nemesis, World};
 

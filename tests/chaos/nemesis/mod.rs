@@ -16,7 +16,7 @@ mod processes;
 use std::{collections::BTreeSet, path::PathBuf};
 
 use meshstore_dev::Links;
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use super::{
     cluster::{Cluster, Settings},

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use meshstore_dev::{Links, Party};
 use meshstore_test_support::lasting::Lasting;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Nemesis, World, processes::names};
 use crate::chaos::network::{Link, Network};

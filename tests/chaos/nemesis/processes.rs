@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Nemesis, World};
 use crate::chaos::cluster::within;

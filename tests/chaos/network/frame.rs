@@ -1,7 +1,7 @@
 //! Damages TCP segments: changes one byte of the payload and corrects the checksum, so that only a checksum of a higher layer can
 //! notice.
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 const ETHERNET: usize = 14;
 

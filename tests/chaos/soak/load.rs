@@ -11,7 +11,7 @@ use meshstore::{
     Client, Result,
     client::{Declaration, IndexSpec, Keys, Set, Target, Value},
 };
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::json;
 use tokio::time::{Interval, MissedTickBehavior};
 

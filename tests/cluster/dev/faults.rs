@@ -16,7 +16,7 @@ use meshstore::{
 use meshstore_api::model::document::{FindAndUpdate, Modification};
 use meshstore_platform::{Clock, clock::RealClock};
 use meshstore_test_support::processes::{run, until};
-use rand::{RngCore as _, SeedableRng as _, rngs::StdRng};
+use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use serde_json::json;
 
 use super::{node_status, start, status};

@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use meshstore::{Client, testing::Cluster};
-use rand::{RngCore as _, SeedableRng as _, rngs::StdRng};
+use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 
 use super::start;
 

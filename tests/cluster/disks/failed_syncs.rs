@@ -28,9 +28,9 @@ async fn run(disk: &FailingDisk, home: &Path) -> Fault {
     let node = server::serve(environment, config, None, tokio::runtime::Handle::current(), std::future::pending());
     let write = async {
         let client = Client::builder().endpoints([client]).deadline(Duration::from_secs(2)).connect_lazy().unwrap();
-        for number in 0.. {
+        for number in (0..50).cycle() {
             // The write fails once the node is gone.
-            let _ = client.state().put(&format!("key-{}", number % 50), vec![7; 20_000]).await;
+            let _ = client.state().put(&format!("key-{number}"), vec![7; 20_000]).await;
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };

@@ -19,7 +19,7 @@ use meshstore::{
     client::{Set, Value},
 };
 use meshstore_test_support::processes::{Cluster, Settings, until};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::full_disk::{cluster_on, status_where};
 use crate::cluster::support::verify::settle;

@@ -1,6 +1,6 @@
 //! A node's edges (client protocols): how each encodes a call, and how it must report the call's status.
 
-use std::{convert::Infallible, path::Path, sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -131,7 +131,7 @@ pub struct Caller {
 pub fn tls(ca: &Path, protocol: &str) -> TlsConnector {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(ca).unwrap()).unwrap();
-    let builder = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = rustls::ClientConfig::builder_with_provider(Arc::new(meshstore_api::tls::provider()));
     let mut config =
         builder.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots).with_no_client_auth();
     config.alpn_protocols = vec![protocol.into()];
@@ -275,7 +275,7 @@ impl Connection {
         for (name, value) in call.headers {
             request = request.header(name, value);
         }
-        let frames = body.map(|data| Ok::<_, Infallible>(Frame::data(data)));
+        let frames = body.map(|data| Ok::<_, !>(Frame::data(data)));
         let response = self.sender.send_request(request.body(Body::new(StreamBody::new(frames))).unwrap()).await;
         CallResponse { edge: self.edge, response: response.unwrap(), read: Vec::new(), trailers: HeaderMap::new() }
     }

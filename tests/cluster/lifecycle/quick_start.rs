@@ -3,7 +3,7 @@
 use std::fs;
 
 use meshstore_test_support::processes::{Cluster, EAGER, Settings, until};
-use rand::{RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use crate::cluster::support::verify::settle;
 

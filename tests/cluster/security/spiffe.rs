@@ -408,7 +408,7 @@ async fn the_client_refuses_a_server_whose_svid_may_sign() {
         let svid = prod.svid_with("spiffe://prod/node/1", |params| params.key_usages.push(usage));
         let chain = vec![CertificateDer::from_pem_slice(svid.cert.as_bytes()).unwrap()];
         let key = PrivateKeyDer::from_pem_slice(svid.key.as_bytes()).unwrap();
-        let server = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let server = rustls::ServerConfig::builder_with_provider(Arc::new(meshstore_api::tls::provider()));
         let server = server.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
         let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(server.with_single_cert(chain, key).unwrap()));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -175,7 +175,7 @@ async fn driven_victim_of_a_kill() {
     let path = env::var(VICTIM).unwrap();
     let storage = Sqlite::open(path.as_ref()).unwrap();
     let begin = storage.count("m".into()).await.unwrap_or_default();
-    for number in begin.. {
+    for number in begin..u64::MAX {
         let pair = ["n", "m"].map(|kind| SetEntry::new(format!("{kind}/{number:08}"), json(&number.to_string())));
         storage.set_many(pair[..1].to_vec(), "n".into()).await.unwrap();
         storage.set_many(pair[1..].to_vec(), "m".into()).await.unwrap();

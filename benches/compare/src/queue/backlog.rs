@@ -16,7 +16,7 @@ use meshstore::{
     },
 };
 use meshstore_api::limits::CLAIM_MAX_MS;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Queue;

@@ -30,7 +30,7 @@ pub mod topology;
 mod transaction;
 pub mod watch;
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -212,8 +212,8 @@ impl TryFrom<v1::GetMessageResponse> for Stored<Message> {
 }
 
 /// Lets generic code treat a conversion that cannot fail like one that can.
-impl From<Infallible> for Error {
-    fn from(never: Infallible) -> Self {
+impl From<!> for Error {
+    fn from(never: !) -> Self {
         match never {}
     }
 }

@@ -27,7 +27,7 @@ use meshstore_api::{
     model::{glob, millis},
 };
 use meshstore_client::Client;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use serde_json::{Value, json};
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},

@@ -1,6 +1,6 @@
 //! `meshstore mesh up`: maintains a node's presence on behalf of a program that does not use a client library.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use clap::Args;
 use meshstore_api::{
@@ -91,7 +91,7 @@ impl UpArgs {
     }
 
     /// Prints each new presence to standard output, and each outage to standard error.
-    async fn print_changes(&self, session: &Session, engine: &EngineRunner) -> Result<Infallible, Failure> {
+    async fn print_changes(&self, session: &Session, engine: &EngineRunner) -> Result<!, Failure> {
         let mut status = engine.watch_status();
         let mut printed = None;
         let mut is_degraded = false;

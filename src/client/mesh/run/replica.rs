@@ -7,7 +7,6 @@
 
 use std::{
     collections::BTreeMap,
-    convert::Infallible,
     future::pending,
     sync::Arc,
     time::{Duration, SystemTime},
@@ -195,7 +194,7 @@ impl Replica {
     }
 
     /// Follows the mesh once the copy is requested.
-    pub(super) async fn follow(&self, control: &Control, mesh_id: &str, node_id: &str) -> Infallible {
+    pub(super) async fn follow(&self, control: &Control, mesh_id: &str, node_id: &str) -> ! {
         self.requested.notified().await;
         let client = control.client.clone().with_read(ReadMode::Linearizable);
         loop {
@@ -219,7 +218,7 @@ impl Replica {
         mesh_id: &str,
         node_id: &str,
         mut listed: watch::Receiver<Option<ServiceListing>>,
-    ) -> Result<Infallible> {
+    ) -> Result<!> {
         let presence_key = format!("{PRESENCE_KEY_PREFIX}{node_id}");
         let ends_presence = |change: &Change| matches!(change, Change::Graph(change) if change.item.is_none() && change.key == presence_key);
         let copy = || Graph::clone(&self.paths.graph());
@@ -259,7 +258,7 @@ impl Replica {
         control: &Control,
         mesh_id: &str,
         listed: &watch::Sender<Option<ServiceListing>>,
-    ) -> Result<Infallible> {
+    ) -> Result<!> {
         let mut services = ServicesByNode::default();
         let mut request = v1::ListServicesRequest { mesh_id: mesh_id.into(), ..Default::default() };
         loop {
@@ -289,7 +288,7 @@ impl Replica {
     }
 
     /// Keeps the cache file current.
-    pub(super) async fn save_on_change(&self) -> Infallible {
+    pub(super) async fn save_on_change(&self) -> ! {
         let mut latest = self.latest.subscribe();
         while self.cache.is_some() && latest.changed().await.is_ok() {
             self.save().await;

@@ -15,7 +15,6 @@ mod probes;
 mod watch;
 
 use std::{
-    convert::Infallible,
     sync::Arc,
     task::{Context, Poll},
 };
@@ -138,7 +137,7 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error: 'static>> Servi
             Either::Right(grpc(Arc::clone(&self.shared), request).map(Ok).boxed())
         } else if is_etcd && web::is_grpc_web(headers) {
             let shared = Arc::clone(&self.shared);
-            let inner = service_fn(move |request| grpc(Arc::clone(&shared), request).map(Ok::<_, Infallible>));
+            let inner = service_fn(move |request| grpc(Arc::clone(&shared), request).map(Ok::<_, !>));
             let response = web::from_grpc_web(request.map(read_to_end), inner);
             Either::Right(response.map(|Ok(response)| Ok(response)).boxed())
         } else if probes::serves(path) {

@@ -4,7 +4,6 @@ pub mod health;
 pub mod reflection;
 
 use std::{
-    convert::Infallible,
     sync::Arc,
     task::{Context, Poll},
 };
@@ -27,10 +26,10 @@ pub(crate) struct Grpc(pub(crate) Arc<Middleware>);
 
 impl<B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static> Service<http::Request<B>> for Grpc {
     type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
+    type Error = !;
+    type Future = BoxFuture<'static, Result<http::Response<Body>, !>>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 
@@ -45,7 +44,7 @@ fn serve(
     middleware: Arc<Middleware>,
     head: Box<Head>,
     body: Body,
-) -> BoxFuture<'static, Result<http::Response<Body>, Infallible>> {
+) -> BoxFuture<'static, Result<http::Response<Body>, !>> {
     Box::pin(async move { Ok(middleware.serve(head, body).await.unwrap_or_else(Status::into_http)) })
 }
 

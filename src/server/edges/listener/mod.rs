@@ -12,7 +12,6 @@ mod joined_writes;
 
 use std::{
     collections::VecDeque,
-    convert::Infallible,
     pin::pin,
     sync::{
         Arc,
@@ -215,10 +214,10 @@ impl<B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static> S
     for ConnectionService
 {
     type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+    type Error = !;
+    type Future = BoxFuture<'static, Result<Response<Body>, !>>;
 
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), !>> {
         self.api.poll_ready(cx)
     }
 

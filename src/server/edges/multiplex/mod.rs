@@ -19,7 +19,6 @@ mod tests;
 
 use std::{
     collections::BTreeMap,
-    convert::Infallible,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -183,7 +182,7 @@ pub struct Exchange {
     last_number: u64,
     in_flight: FuturesUnordered<InFlight>,
     /// A sender for each call in flight, keyed by call number. Dropping the sender cancels the call.
-    cancel_handles: BTreeMap<u64, oneshot::Sender<Infallible>>,
+    cancel_handles: BTreeMap<u64, oneshot::Sender<!>>,
     /// Completes when the node stops; `None` once the client was notified that the stream is closing.
     stopping: Option<BoxFuture<'static, ()>>,
     /// The status with which the stream ends once all calls have completed.
@@ -296,7 +295,7 @@ impl Stream for Exchange {
 struct InFlight {
     number: u64,
     response: Responding,
-    cancel_signal: oneshot::Receiver<Infallible>,
+    cancel_signal: oneshot::Receiver<!>,
 }
 
 impl Future for InFlight {

@@ -1,6 +1,6 @@
 //! The real streams of multiplexed calls in front of handlers that a test has scripted.
 
-use std::{convert::Infallible, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -13,7 +13,7 @@ use super::{Exchange, Multiplex};
 use crate::middleware::request::{Head, Origin, Payload, Reply};
 
 /// Serves each call of a stream as a gRPC request.
-pub type Handlers = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Infallible>;
+pub type Handlers = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, !>;
 
 impl Multiplex {
     /// Calls go to these handlers until `drain` is true.

@@ -66,9 +66,9 @@ impl Fixture {
                 let data = data.flatten().map(|data| Ok(http_body::Frame::data(data)));
                 let frames = data.chain([Ok(http_body::Frame::trailers(trailers))]);
                 let body = http_body_util::StreamBody::new(futures_util::stream::iter(frames));
-                Ok::<_, Infallible>(http::Response::new(Body::new(http_body_util::BodyExt::map_err(
+                Ok::<_, !>(http::Response::new(Body::new(http_body_util::BodyExt::map_err(
                     body,
-                    |never: Infallible| match never {},
+                    |never: !| match never {},
                 ))))
             }
         });

@@ -60,8 +60,8 @@ pub(super) struct ValuePointer {
 impl ValuePointer {
     pub(super) fn encode(self) -> [u8; 12] {
         let mut encoded = [0; 12];
-        for (part, number) in encoded.chunks_exact_mut(4).zip([self.file, self.offset, self.bytes]) {
-            part.copy_from_slice(&number.to_le_bytes());
+        for (part, number) in encoded.as_chunks_mut().0.iter_mut().zip([self.file, self.offset, self.bytes]) {
+            *part = number.to_le_bytes();
         }
         encoded
     }

@@ -14,7 +14,7 @@ use meshstore::{
     proto::v1::{Attempt, JoinMeshRequest, MeshFields, NodeFields, SeedMeshRequest, topology_client::TopologyClient},
 };
 use meshstore_api::proto::error_from_status;
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::task::JoinSet;
 
 use crate::contract::cases::{SHORT_TTL, assert_missing, cases, invalid_field, leader, session, unique};

@@ -70,11 +70,8 @@ fn class(code: &mut Code, name: &str, fields: &Fields, collection: Option<&Docum
         for line in comment_lines(&child.rules.description) {
             let _ = writeln!(text, "    #: {line}");
         }
-        let _ = writeln!(
-            text,
-            "    {identifier}: {}",
-            declaration(&kind, child, Some(field).filter(|_| identifier != field))
-        );
+        let _ =
+            writeln!(text, "    {identifier}: {}", declaration(&kind, child, (identifier != field).then_some(field)));
         taken.push(identifier);
     }
     if collection.is_none_or(|collection| !collection.is_closed) {

@@ -59,7 +59,7 @@ fn kind(rules: &FieldRules) -> String {
     if let Some(values) = literals(rules) {
         return values.iter().map(ToString::to_string).collect::<Vec<_>>().join(" | ");
     }
-    let refers_to = Some(json!(rules.references)).filter(|_| !rules.references.is_empty());
+    let refers_to = (!rules.references.is_empty()).then(|| json!(rules.references));
     let any_id = |collection| format!("Id<{collection}, string | number>");
     match (rules.kind, refers_to) {
         (FieldType::Any, Some(collection)) => format!("{0} | Array<{0}>", any_id(collection)),

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, fmt};
 use meshstore_api::{Error, Result, model::json::describe_error_in};
 use serde::{
     Deserialize, Deserializer,
-    de::{IgnoredAny, MapAccess, SeqAccess, Visitor},
+    de::{MapAccess, SeqAccess, Visitor},
 };
 use serde_json::value::RawValue;
 
@@ -20,7 +20,8 @@ pub const DEPTH: usize = 64;
 pub fn check(field: &str, text: &str) -> Result<()> {
     check_size(field, text.len())?;
     check_depth(field, text)?;
-    match serde_json::from_str::<IgnoredAny>(text) {
+    // Readers parse it as a raw value, which also refuses the member name that serde_json reserves.
+    match serde_json::from_str::<&RawValue>(text) {
         Ok(_) => Ok(()),
         Err(error) => {
             Err(Error::invalid(field, "", format!("must be one JSON value: {}", describe_error_in(text, &error))))
@@ -215,6 +216,7 @@ mod tests {
     #[test]
     fn anything_but_a_single_json_value_is_refused() {
         for text in [
+            r#"{"o":{"$serde_json::private::RawValue":"1"}}"#,
             "",
             " ",
             "nul",

@@ -36,5 +36,6 @@ pub use self::skip::{has_program, skip, strace_unavailable};
 
 /// The folder of the profile that the running test was built with, such as `target/checked`.
 fn profile_directory() -> PathBuf {
-    std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned()
+    // The test is `build/PACKAGE/HASH/out/NAME` in it.
+    std::env::current_exe().unwrap().ancestors().nth(5).unwrap().to_owned()
 }

@@ -25,6 +25,8 @@ enum Content {
     Null,
     Bool(bool),
     Number(Number),
+    /// The digits of an integer beyond 64 bits.
+    LongInteger(String),
     Text(String),
     List(Vec<Node>),
     Object(Vec<(String, Node)>),
@@ -82,6 +84,7 @@ impl Node {
             Content::Null => json.push_str("null"),
             Content::Bool(value) => json.push_str(if *value { "true" } else { "false" }),
             Content::Text(text) => json.push_str(&quoted(text)),
+            Content::LongInteger(digits) => json.push_str(digits),
             Content::Number(number) => {
                 let literal = text.get(self.source_range.clone()).unwrap_or_default().trim();
                 // JSON allows neither `0x1f` nor `+1`, so such numbers are written in the usual form.
@@ -171,6 +174,14 @@ impl<'de> Visitor<'de> for ContentVisitor {
         Ok(Content::Number(number.into()))
     }
 
+    fn visit_i128<E>(self, number: i128) -> Result<Content, E> {
+        Ok(Content::LongInteger(number.to_string()))
+    }
+
+    fn visit_u128<E>(self, number: u128) -> Result<Content, E> {
+        Ok(Content::LongInteger(number.to_string()))
+    }
+
     fn visit_f64<E>(self, number: f64) -> Result<Content, E> {
         Ok(Number::from_f64(number).map_or(Content::Null, Content::Number))
     }
@@ -206,6 +217,9 @@ mod tests {
         let json = r#"{"a":12345678901234567890123,"b":[0.10,-1.50e3,31,2,18446744073709551616],"c":1.00,"d":1.00,"e":"1","f":"007"}"#;
         assert_eq!(document(text).unwrap().json(text), json);
         assert_eq!(document(json).unwrap().json(json), json, "JSON is YAML");
+        let long = "[-18446744073709551617, 0x10000000000000001, 1234567890123456789012345678901234567890]";
+        let json = "[-18446744073709551617,18446744073709551617,1234567890123456789012345678901234567890]";
+        assert_eq!(document(long).unwrap().json(long), json);
     }
 
     #[test]

@@ -317,7 +317,7 @@ async fn an_oversized_or_malformed_request_never_reaches_the_leader() {
 fn a_timeout_is_digits_and_a_unit() {
     let parse = |text: &str| {
         let mut headers = HeaderMap::new();
-        headers.insert(TIMEOUT, text.parse().unwrap());
+        headers.insert(TIMEOUT, HeaderValue::from_bytes(text.as_bytes()).unwrap());
         time_allowed(&headers)
     };
     assert_eq!(parse("2S"), Ok(Duration::from_secs(2)));

@@ -138,7 +138,9 @@ test('an empty mailbox with activity is listed once, in its place, and counts do
   }
   const listed = () => page.locator('tbody td:first-child').allTextContents();
   await eventually(listed).toEqual(names.slice(0, 101));
-  expect(Number(await row(page, 'box-050').getByRole('cell').last().textContent())).toBeGreaterThan(0);
+  // The rates are polled separately, so they may be older than the list.
+  const rate = async () => Number(await row(page, 'box-050').getByRole('cell').last().textContent());
+  await eventually(rate).toBeGreaterThan(0);
   await page.getByRole('button', { name: 'Next' }).click();
   await eventually(listed).toEqual(['box-101', 'box-102']);
   await call(cluster, 'Mailbox/Send', { messages: [{ message: { from: 'shop', to: 'box-103' } }] });

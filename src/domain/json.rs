@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, fmt};
 use meshstore_api::{Error, Result, model::json::describe_error_in};
 use serde::{
     Deserialize, Deserializer,
-    de::{MapAccess, SeqAccess, Visitor},
+    de::{IgnoredAny, MapAccess, SeqAccess, Visitor},
 };
 use serde_json::value::RawValue;
 
@@ -20,8 +20,7 @@ pub const DEPTH: usize = 64;
 pub fn check(field: &str, text: &str) -> Result<()> {
     check_size(field, text.len())?;
     check_depth(field, text)?;
-    // Readers parse it as a raw value, which also refuses the member name that serde_json reserves.
-    match serde_json::from_str::<&RawValue>(text) {
+    match serde_json::from_str::<IgnoredAny>(text) {
         Ok(_) => Ok(()),
         Err(error) => {
             Err(Error::invalid(field, "", format!("must be one JSON value: {}", describe_error_in(text, &error))))
@@ -184,6 +183,13 @@ mod tests {
         assert!(check_object("m", "{}", 2).is_ok() && check_object("m", "{ }", 2).is_err());
     }
 
+    /// Fails with serde_json 1.0.157, which is why `Cargo.lock` has an earlier version.
+    #[test]
+    fn an_object_with_the_member_name_that_serde_json_reserves_can_be_changed() {
+        let merged = merge("m", r#"{"o":{"$serde_json::private::RawValue":"1"}}"#, r#"{"b":2}"#);
+        assert_eq!(merged.unwrap(), r#"{"b":2,"o":{"$serde_json::private::RawValue":"1"}}"#);
+    }
+
     fn rule(text: &str) -> Option<String> {
         match check("value_json", text) {
             Ok(()) => None,
@@ -216,7 +222,6 @@ mod tests {
     #[test]
     fn anything_but_a_single_json_value_is_refused() {
         for text in [
-            r#"{"o":{"$serde_json::private::RawValue":"1"}}"#,
             "",
             " ",
             "nul",

@@ -25,7 +25,7 @@ mod storage;
 pub use call::{isolation, kind, read, session, trace, update_mask};
 pub use coordination::{history, lease, watch};
 pub use documents::{declaration, document, duplicate, insight, migration, schema};
-pub use formats::{file_kind, json, lookalike, settings_file, stored_json, text, text_file};
+pub use formats::{file_kind, json, json_value, lookalike, settings_file, stored_json, text, text_file};
 pub use meshes::{consensus_log, health, mail, mailbox, mesh, paths, presence, service, topology};
 pub use numbers::{digits, finite};
 pub use security::{audit, identity, pem, policy, principal};

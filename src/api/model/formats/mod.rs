@@ -3,6 +3,7 @@
 pub mod file_kind;
 pub mod json;
 mod json_errors;
+pub mod json_value;
 pub mod lookalike;
 pub mod settings_file;
 pub mod stored_json;

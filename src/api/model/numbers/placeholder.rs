@@ -16,6 +16,7 @@ use std::{
 use serde_json::{Map, Value};
 
 use super::digits::{is_changed, parse_lossless, replaced};
+use crate::model::json_value;
 
 /// The name of a placeholder's member.
 static MARK: LazyLock<String> = LazyLock::new(|| {
@@ -25,7 +26,7 @@ static MARK: LazyLock<String> = LazyLock::new(|| {
 
 /// Parses JSON, and keeps all digits of its numbers. Errors: it is not JSON.
 pub fn parse(text: &str) -> serde_json::Result<Value> {
-    replaced(text, for_number).parse()
+    json_value::read(&replaced(text, for_number))
 }
 
 /// The JSON of the placeholder for a number; `None` if it needs none, or is malformed or out of range.
@@ -92,6 +93,7 @@ mod tests {
             r#"{"a":[12345678901234567890123,0.10,-1.50E+3,1,-2.5],"b":"12345678901234567890123 \" 0.10","c\\":1.0}"#,
             "12345678901234567890123",
             "-0",
+            r#"{"o":{"$serde_json::private::RawValue":"1"}}"#,
             r#"[{},[],"é 1.00",null,0.10,"}"]"#,
         ] {
             let value = json!({ "is": parse(text).unwrap() });

@@ -6,11 +6,14 @@ use std::cmp::Ordering;
 
 use meshstore_api::{
     Error, Result,
-    model::schema::{CollectionSchema, FieldRules, FieldType, OnDelete},
+    model::{
+        json_value,
+        schema::{CollectionSchema, FieldRules, FieldType, OnDelete},
+    },
 };
 use serde_json::value::RawValue;
 
-use super::{Schema, number_rules::Bound, rules::Field, value};
+use super::{Schema, number_rules::Bound, rules::Field};
 use crate::documents::json::path::{self, Path};
 
 /// The keyword of the offending rule, and the error message.
@@ -148,7 +151,7 @@ fn empty_range(rules: &FieldRules, field: &Field) -> Option<Contradiction> {
 /// Finds a default or an `enum` value that the field's other rules refuse.
 fn invalid_listed_value(rules: &FieldRules, field: &Field) -> Option<Contradiction> {
     let violation = |text: &str| {
-        let value = value::read(text).ok().filter(|value| !value.is_null())?;
+        let value = json_value::read(text).ok().filter(|value| !value.is_null())?;
         field.violation(&value, text)
     };
     if let Some(reason) = field.rule_json("default").filter(|_| rules.generated_default().is_none()).and_then(violation)

@@ -14,7 +14,6 @@ pub(super) mod generated;
 mod number_rules;
 mod relation;
 mod rules;
-mod value;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -26,7 +25,7 @@ use meshstore_api::{
         document::IndexSpec,
         file_kind::FileKind,
         json::parsed,
-        keyspace,
+        json_value, keyspace,
         query::SortField,
         schema::{CollectionSchema, FieldRules, FieldType, GeneratedDefault, Level, Misfit, OnDelete, TypedField},
     },
@@ -224,7 +223,9 @@ impl Schema {
             return Ok(DocumentWithDefaults { text: text.into(), id: None });
         }
         // Text that cannot be parsed is refused later, when the document is checked.
-        let Ok(document) = value::read(text) else { return Ok(DocumentWithDefaults { text: text.into(), id: None }) };
+        let Ok(document) = json_value::read(text) else {
+            return Ok(DocumentWithDefaults { text: text.into(), id: None });
+        };
         let mut tree = Tree::text(text);
         let mut default_key = None;
         for ((name, rules), field) in fields.iter().zip(&self.fields) {
@@ -274,7 +275,7 @@ impl Schema {
     /// Checks a document, and returns it as a parsed value. Errors: the rule that it breaks.
     fn validate(&self, document: &Document<'_>) -> Result<Value, Misfit> {
         let violation = |field: &str, rule: String| Err(Misfit { id: document.id.into(), field: field.into(), rule });
-        let value = match value::read(document.text) {
+        let value = match json_value::read(document.text) {
             Ok(value) => value,
             Err(error) => return violation("", format!("cannot be checked against the schema: {error}")),
         };
@@ -405,7 +406,7 @@ fn ids(value: &Value) -> Vec<String> {
 
 /// An existing document as a parsed value; null if it cannot be parsed.
 fn value_of(text: &str) -> Value {
-    value::read(text).unwrap_or_default()
+    json_value::read(text).unwrap_or_default()
 }
 
 /// The ids that a field of a document refers to.

@@ -72,7 +72,8 @@ async fn a_schema_violation_is_refused_with_its_field(client: &Client) {
         r#"{"email":"e@f","role":"root","age":1e999}"#,
         r#"{"email":"e@f","role":{"$serde_json::private::RawValue":"\"user\""}}"#,
     ] {
-        assert!(field(users.insert_texts(vec![odd.into()], false).await).starts_with("document"), "{odd}");
+        let odd: Box<serde_json::value::RawValue> = serde_json::from_str(odd).unwrap();
+        assert!(field(users.insert(&odd).await).starts_with("document"), "{odd}");
     }
     assert_eq!(field(users.insert(&json!({"email": "e@f", "address": [{"city": 1}]})).await), "document.address.city");
     // Date fields cannot be compared with a text that is not a date.

@@ -1,4 +1,4 @@
-//! Parses documents into values for the JSON Schema validator.
+//! Parses JSON into a [`Value`] that has exactly the members of the text.
 
 use std::fmt;
 
@@ -8,8 +8,8 @@ use serde::{
 };
 use serde_json::{Map, Number, Value};
 
-/// A value that is parsed member by member. `serde_json` itself gives a special meaning to objects with a certain member name
-/// (that of its `RawValue`), so the validator would not see the document as it is stored.
+/// A value that is parsed member by member. `serde_json` itself would replace an object whose first member is named
+/// `$serde_json::private::RawValue` by the JSON in that member.
 struct Plain(Value);
 
 impl<'de> Deserialize<'de> for Plain {
@@ -66,9 +66,9 @@ impl<'de> Deserialize<'de> for Plain {
     }
 }
 
-/// Parses a document. Errors: it has something that the validator cannot represent, like a number beyond the range of `f64`.
-pub(super) fn read(text: &str) -> Result<Value, String> {
-    serde_json::from_str(text).map(|Plain(value)| value).map_err(|error| error.to_string())
+/// Parses a text. Errors: it is not JSON, or has something that a `Value` cannot hold, like a number beyond the range of `f64`.
+pub fn read(text: &str) -> serde_json::Result<Value> {
+    serde_json::from_str(text).map(|Plain(value)| value)
 }
 
 #[cfg(test)]
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_validator_sees_a_document_as_it_is_stored() {
+    fn a_value_has_the_members_of_its_text() {
         let text = r#"{"a":[1,-2,0.5,null,true,"x"],"o":{"$serde_json::private::RawValue":"\"admin\""}}"#;
         let value = read(text).unwrap();
         assert_eq!(value["o"]["$serde_json::private::RawValue"], "\"admin\"");

@@ -4,6 +4,8 @@
 //! transfer, only for the time without progress. If the transfer ends early for whatever reason, the call is dropped. The
 //! receiver sees that as a reset stream, never as a complete one.
 
+#![expect(clippy::result_large_err, reason = "they are openraft's own errors")]
+
 use std::{future::Future, time::Duration};
 
 use bytes::Bytes;

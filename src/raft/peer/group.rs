@@ -1,5 +1,7 @@
 //! Passes the messages of other nodes to openraft.
 
+#![expect(clippy::result_large_err, reason = "they are openraft's own errors")]
+
 use futures_util::{
     StreamExt, TryStreamExt,
     stream::{self, BoxStream},

@@ -58,6 +58,7 @@ impl Default for Fake {
 }
 
 impl Fake {
+    #[expect(clippy::result_large_err, reason = "it is openraft's own error")]
     fn note(&self, event: impl ToString) -> Result<(), Fatal<TypeConfig>> {
         if self.stopped.load(Ordering::SeqCst) {
             return Err(Fatal::Stopped);

@@ -1,5 +1,7 @@
 //! Bulk inserts, updates and deletions, in batches: one transaction for each, since a single transaction is limited in size.
 
+#![expect(clippy::result_large_err, reason = "`BatchError` is public, and is returned once for a whole run")]
+
 mod insert;
 
 use std::{collections::BTreeMap, fmt};

@@ -275,6 +275,7 @@ fn meta() -> SnapshotMeta {
     SnapshotMeta { last_log_id: at(9), last_membership: StoredMembership::new(at(1), membership) }
 }
 
+#[expect(clippy::result_large_err, reason = "it is openraft's own error")]
 async fn send(
     node: &FakeNode,
     script: Vec<Script>,

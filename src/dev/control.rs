@@ -36,8 +36,7 @@ pub async fn ask(directory: Option<&Path>, request: Request) -> Result<Reply> {
     let contact = &announcement.contact;
     let no_response = |error| Error::Failed(format!("the supervisor at {} has not responded: {error}", contact.url));
     let is_stop = matches!(request, Request::Stop);
-    // reqwest needs a crypto provider even for plain HTTP. An error means that one is already installed.
-    let _ = meshstore_api::tls::provider().install_default();
+    meshstore_api::tls::install_provider();
     let client =
         reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(TIMEOUT).build().map_err(no_response)?;
     let body = channel::line(&Envelope { key: contact.key.clone(), request });

@@ -36,6 +36,6 @@ pub use self::skip::{has_program, skip, strace_unavailable};
 
 /// The folder of the profile that the running test was built with, such as `target/checked`.
 fn profile_directory() -> PathBuf {
-    // The test is `build/PACKAGE/HASH/out/NAME` in it.
+    // Cargo puts a test's program at `PROFILE/build/PACKAGE/HASH/out/NAME`.
     std::env::current_exe().unwrap().ancestors().nth(5).unwrap().to_owned()
 }

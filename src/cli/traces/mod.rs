@@ -44,8 +44,7 @@ impl Traces {
 
     fn export(variables: &mut Variables, service: &'static str, attributes: Vec<KeyValue>) -> Result<Self, String> {
         warn_of_unsupported(variables);
-        // Fails only if a crypto provider is already installed.
-        let _ = meshstore_api::tls::provider().install_default();
+        meshstore_api::tls::install_provider();
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime =
             runtime.worker_threads(1).thread_name("traces").enable_all().build().map_err(|error| error.to_string())?;

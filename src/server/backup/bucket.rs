@@ -38,8 +38,7 @@ pub(super) fn open(bucket: &str, options: &str) -> Result<Bucket, String> {
     };
     let environment: Vec<_> = std::env::vars_os().filter_map(text).collect();
     let settings = settings(bucket, options, &environment)?;
-    // The implementation of TLS is chosen once for the whole process; an error means that it is already installed.
-    let _ = meshstore_api::tls::provider().install_default();
+    meshstore_api::tls::install_provider();
     let proxy = proxy(&settings);
     Ok(Bucket { store: settings.build().map_err(|error| error.to_string())?, proxy })
 }

@@ -49,8 +49,7 @@ fn is_loopback(url: &Url) -> bool {
 /// A client for the server of `url`, with the current content of the issuer's `ca`.
 pub(in crate::security) fn client(config: &JwtIssuer, url: &str) -> Result<Client, String> {
     let url = check_url(url)?;
-    // The implementation of TLS is chosen once for the whole process; an error means that it has been chosen already.
-    let _ = meshstore_api::tls::provider().install_default();
+    meshstore_api::tls::install_provider();
     let mut builder = Client::builder().timeout(TIMEOUT).redirect(Policy::none()).user_agent("meshstore");
     // For plain HTTP this avoids loading the system's CAs, so the machine need not have any.
     if config.ca.is_some() || url.scheme() == "http" {

@@ -1,4 +1,4 @@
-//! Recognises a row such as `East Total` or `Average` by its label and by the numbers above it.
+//! Recognises a row such as `East Total`, `Average` or `Max` by its label and by the numbers above it.
 //!
 //! The label alone proves nothing, since a firm may be named `Total Energies`. Running sums make the comparison one pass.
 
@@ -37,6 +37,9 @@ pub(super) fn means_total(text: &str) -> bool {
 enum Aggregate {
     Sum,
     Average,
+    Minimum,
+    Maximum,
+    Count,
 }
 
 /// Where a label has its telling word.
@@ -45,6 +48,8 @@ enum Placement {
     Alone,
     Last,
     First,
+    /// The row has only amounts, after an empty first cell.
+    Absent,
 }
 
 /// A cell before the amounts of a row, with a word such as "total".
@@ -56,6 +61,9 @@ pub(super) struct Label {
 
 impl Label {
     pub(super) fn of(row: &Record) -> Option<Self> {
+        if row.cells.first().is_some_and(|first| first.is_empty()) && row.filled().all(is_amount) {
+            return Some(Self { aggregate: Aggregate::Sum, placement: Placement::Absent });
+        }
         row.filled().take_while(|cell| !is_amount(cell)).find_map(|cell| {
             Self::of_word(cell, Placement::Alone)
                 .or_else(|| Self::of_word(cell.rsplit_once(' ')?.1, Placement::Last))
@@ -72,7 +80,18 @@ impl Label {
         let average = pattern!(
             r"(?i)^(averages?|avg\.?|mean|durchschnitt|mittelwert|moyenne|promedio|m[eé]dia|gemiddelde|średnia|среднее|平均值?):?$"
         );
-        average.is_match(word).then_some(Self { aggregate: Aggregate::Average, placement })
+        let aggregate = if average.is_match(word) {
+            Aggregate::Average
+        } else if pattern!(r"(?i)^min(imum|\.)?:?$").is_match(word) {
+            Aggregate::Minimum
+        } else if pattern!(r"(?i)^max(imum|\.)?:?$").is_match(word) {
+            Aggregate::Maximum
+        } else if pattern!(r"(?i)^(count|anzahl):?$").is_match(word) {
+            Aggregate::Count
+        } else {
+            return None;
+        };
+        Some(Self { aggregate, placement })
     }
 }
 
@@ -121,21 +140,20 @@ impl Groups {
                 .collect();
             let all_match = matching.len() == amount_count;
             matching.into_iter().any(|(tally, amount)| {
-                if tally.count == 1 {
-                    return is_set_apart && all_match;
-                }
+                let is_unlikely = amount.has_fraction || amount.value.abs() > TRIVIAL_SUM;
                 match label.aggregate {
-                    Aggregate::Sum => {
-                        amount.is_large()
-                            || two_of([
-                                is_set_apart,
-                                all_match,
-                                amount.has_fraction || amount.value.abs() > TRIVIAL_SUM,
-                            ])
+                    // Without a label, a row that repeats the one above it is data.
+                    _ if label.placement == Placement::Absent => tally.count > 1 && has_gap && all_match && is_unlikely,
+                    // `Max` and `Min` are also given names, so every number must fit.
+                    Aggregate::Minimum | Aggregate::Maximum => {
+                        all_match && (has_gap || (tally.varies() && label.placement != Placement::First))
                     }
+                    Aggregate::Count => all_match && (has_gap || label.placement != Placement::First),
+                    _ if tally.count == 1 => is_set_apart && all_match,
+                    Aggregate::Sum => amount.is_large() || two_of([is_set_apart, all_match, is_unlikely]),
                     Aggregate::Average => {
                         // Data often equals the average of a constant column, or of small whole numbers.
-                        let is_precise = tally.varies && (amount.has_fraction || amount.is_large());
+                        let is_precise = tally.varies() && (amount.has_fraction || amount.is_large());
                         two_of([is_set_apart || label.placement == Placement::Alone, all_match, is_precise])
                     }
                 }
@@ -185,16 +203,21 @@ impl Amount {
 struct Tally {
     sum: f64,
     count: u32,
-    last: Option<f64>,
-    /// Whether they are not all equal.
-    varies: bool,
+    minimum: Option<f64>,
+    maximum: Option<f64>,
 }
 
 impl Tally {
     fn add(&mut self, value: f64) {
-        self.varies |= self.last.replace(value).is_some_and(|last| last != value);
+        self.minimum = Some(self.minimum.map_or(value, |minimum| minimum.min(value)));
+        self.maximum = Some(self.maximum.map_or(value, |maximum| maximum.max(value)));
         self.sum += value;
         self.count = self.count.saturating_add(1);
+    }
+
+    /// Whether they are not all equal.
+    fn varies(&self) -> bool {
+        self.minimum != self.maximum
     }
 
     /// Whether they result in the `stated` amount. A spreadsheet calculates with more digits than it saves.
@@ -207,6 +230,9 @@ impl Tally {
             _ if self.count == 0 => false,
             Aggregate::Sum => is_near(self.sum, stated.rounding * f64::from(rounded_addends)),
             Aggregate::Average => is_near(self.sum / f64::from(self.count), stated.rounding),
+            Aggregate::Minimum => self.minimum == Some(stated.value),
+            Aggregate::Maximum => self.maximum == Some(stated.value),
+            Aggregate::Count => f64::from(self.count) == stated.value,
         }
     }
 }

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use meshstore_api::{
-    Result,
+    Error, Result,
     model::{
         json,
         numbers::{
@@ -25,11 +25,27 @@ const UNTYPED_MEMBERS: [&str; 6] = ["document", "_written", "changes", "metadata
 const RESULT: &str = "result";
 /// A depth that is never reached.
 const NEVER: usize = usize::MAX;
+/// `serde_json` replaces an object that has this member by the JSON in that member, or fails to parse it.
+const RESERVED_MEMBER: &str = "$serde_json::private::RawValue";
 
 /// Parses input from a caller. Errors: `InvalidArgument` naming `field`, with the location in it.
 pub fn parsed<T: DeserializeOwned>(field: &str, text: &str) -> Result<T> {
+    check_member_names(text).map_err(|reason| Error::invalid(field, "", reason))?;
     // On an error, parse the original text instead, so that the message describes what the caller sent.
     json::parsed(field, &with_placeholders(text)).or_else(|_| json::parsed(field, text))
+}
+
+/// Errors: the JSON has a member that [`read`] would not return as it was stored.
+pub(super) fn check_member_names(text: &str) -> std::result::Result<(), String> {
+    let mut rest = text;
+    while !rest.is_empty() {
+        let (token, after) = split_token(rest);
+        if token.starts_with('"') && after.trim_start().starts_with(':') && name(token) == RESERVED_MEMBER {
+            return Err(format!("the member name {RESERVED_MEMBER} is reserved: choose another"));
+        }
+        rest = after;
+    }
+    Ok(())
 }
 
 /// Parses what the registry has stored.
@@ -128,6 +144,18 @@ mod tests {
             round_numbers(&placeholder::parse(&format!("[{LONG},1]")).unwrap()),
             json!([1.2345678901234567e19, 1])
         );
+    }
+
+    #[test]
+    fn a_member_that_could_not_be_read_back_is_refused() {
+        let record = |sample: &str| {
+            parsed::<ValidationRecord>("validations", &format!(r#"{{"sample_errors":[{{"value":{sample}}}]}}"#))
+        };
+        for name in [RESERVED_MEMBER, r"\u0024serde_json::private::RawValue"] {
+            let refused = record(&format!(r#"{{"a":1,"{name}":"1"}}"#));
+            assert!(matches!(refused, Err(Error::InvalidArgument { .. })), "{refused:?}");
+        }
+        assert!(record(&format!(r#"{{"a":"{RESERVED_MEMBER}"}}"#)).is_ok());
     }
 
     #[test]

@@ -17,7 +17,6 @@ use meshstore_api::{
     },
 };
 use meshstore_core::View;
-use serde_json::Value;
 
 use super::{Documents, Order, projection::Projection};
 use crate::documents::{
@@ -113,10 +112,7 @@ impl Join<'_> {
                 return Ok(None);
             }
             let document = decoded.into_response(&record, &projection).json;
-            let refers = |id| {
-                let document = serde_json::from_str(&document).unwrap_or_default();
-                schema::referenced_ids(&document, &self.relation.field).contains(id)
-            };
+            let refers = |id| schema::referenced_ids(&schema::value_of(&document), &self.relation.field).contains(id);
             if !must_refer_to.is_none_or(refers) {
                 return Ok(None);
             }
@@ -150,7 +146,7 @@ impl Join<'_> {
                 }
             }
         }
-        let document: Value = serde_json::from_str(text).unwrap_or_default();
+        let document = schema::value_of(text);
         let mut ids = schema::referenced_ids(&document, &self.relation.field);
         let mut unique = BTreeSet::new();
         ids.retain(|id| unique.insert(id.clone()));

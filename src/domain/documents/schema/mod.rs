@@ -405,7 +405,7 @@ fn ids(value: &Value) -> Vec<String> {
 }
 
 /// An existing document as a parsed value; null if it cannot be parsed.
-fn value_of(text: &str) -> Value {
+pub(super) fn value_of(text: &str) -> Value {
     json_value::read(text).unwrap_or_default()
 }
 

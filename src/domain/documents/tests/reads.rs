@@ -125,6 +125,22 @@ fn a_datetime_matches_in_any_notation() {
 }
 
 #[test]
+fn related_documents_are_found_whatever_else_a_document_has() {
+    let mut store = Store::default();
+    let schema = json!({ "fields": { "next": { "references": COLLECTION } } }).to_string();
+    let declaration = Declaration { schema: Some(schema), ..Declaration::default() };
+    let (write, _) =
+        collection::declare_collection(&store.0.view(9), &shop(), COLLECTION, &declaration, false).unwrap();
+    store.0.put(write.unwrap());
+    store.insert("a", &json!({}));
+    store.insert("b", &json!({ "next": "a", "odd": { "$serde_json::private::RawValue": "no JSON" } }));
+    let query = DocumentQuery { related: vec!["next".to_owned()], ..DocumentQuery::default() };
+    let found = read::search(&shop(), COLLECTION, &query).unwrap().read(&store.0.view(9)).unwrap();
+    let document = &found.documents[1].json;
+    assert!(document.contains(r#""_related":{"next":{"_id":"a""#), "{document}");
+}
+
+#[test]
 fn related_documents_count_towards_the_page_size() {
     let mut store = Store::default();
     let refers = json!({ "references": COLLECTION });

@@ -79,6 +79,7 @@ impl Odcs {
 fn parse_document(text: &str) -> std::result::Result<Value, String> {
     // This also refuses JSON with duplicate members.
     let json = yaml::json(text)?;
+    exact::check_member_names(&json)?;
     let is_json = serde_json::from_str::<IgnoredAny>(text).is_ok();
     let mut document = placeholder::parse(if is_json { text } else { &json }).map_err(|error| error.to_string())?;
     // YAML parses `version: 1.10` as a number.

@@ -62,6 +62,22 @@ func TestAnEmptyNameNeverMeansAllMailboxes(t *testing.T) {
 	Equal(t, Must(client.Mailbox("any").Status(ctx))(t).Settings.MaxMessages, 1)
 }
 
+func TestSettingsChangeSeparatelyAndDroppingIsAChoice(t *testing.T) {
+	_, client := single(t)
+	ctx, mailbox := Context(t), client.Mailbox("billing")
+	for _, step := range []struct{ change, result meshstore.MailboxSettings }{
+		{meshstore.MailboxSettings{MaxMessages: 2}, meshstore.MailboxSettings{MaxMessages: 2, RefuseWhenFull: true}},
+		{meshstore.MailboxSettings{DropOldest: true}, meshstore.MailboxSettings{MaxMessages: 2, DropOldest: true}},
+		{meshstore.MailboxSettings{MaxDeliveries: 3}, meshstore.MailboxSettings{MaxMessages: 2, DropOldest: true, MaxDeliveries: 3}},
+		{meshstore.MailboxSettings{}, meshstore.MailboxSettings{}},
+	} {
+		Check(t, mailbox.Configure(ctx, step.change))
+		Equal(t, Must(mailbox.Status(ctx))(t).Settings, step.result)
+	}
+	both := meshstore.MailboxSettings{RefuseWhenFull: true, DropOldest: true}
+	Fails(t, mailbox.Configure(ctx, both), meshstore.ErrInvalidArgument, "DropOldest")
+}
+
 func TestBadInputGetsAClearError(t *testing.T) {
 	_, client := single(t)
 	ctx, state := Context(t), client.State()

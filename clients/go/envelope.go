@@ -22,7 +22,8 @@ type Envelope struct {
 	// Headers holds up to 64 headers, with 8 KiB in total. Unless traceparent is among them, the node adds the W3C trace context
 	// from the outgoing gRPC metadata of the call.
 	Headers map[string]string
-	// Origin is the first sender. If it is empty, the node sets it when the message has a Destination or is forwarded.
+	// Origin is the sender of the content. If it is empty, the node sets it when the message has a Destination or is forwarded.
+	// Setting it needs the permission to send as that name.
 	Origin string
 	// Destination is the final receiver. An EngineRunner forwards the message towards it.
 	Destination string

@@ -24,10 +24,11 @@ func TestAnEnvelopeTravelsWithItsMessage(t *testing.T) {
 		CorrelationID: "7", OrderingKey: "key", Expires: time.UnixMilli(time.Now().Add(time.Hour).UnixMilli()),
 	}
 	sent := Must(client.Send(ctx, mailTo("a", "hello", envelope)))(t)
+	envelope.Origin = "sender"
 	receive := func(mailbox, from, content string, hops int) *meshstore.Delivery {
 		t.Helper()
 		delivery := Must(client.Mailbox(mailbox).Receive(ctx))(t)
-		envelope.Origin, envelope.Hops = "sender", hops
+		envelope.Hops = hops
 		Equal(t, []any{delivery.ID, delivery.From, string(delivery.Content), delivery.Envelope}, []any{sent.ID, from, content, envelope})
 		return delivery
 	}
@@ -42,6 +43,7 @@ func TestAnEnvelopeTravelsWithItsMessage(t *testing.T) {
 	delivery = receive("c", "b", "hello", 2)
 	delivery.Content = []byte("changed")
 	Check(t, delivery.Forward(ctx, "d"))
+	envelope.Origin = "c"
 
 	Check(t, receive("d", "c", "changed", 3).Relay(ctx, "e"))
 	dead := Must(client.Mailbox("e").DeadLetters(ctx, 0))(t)
@@ -66,7 +68,7 @@ func TestGetsListsAndWatchesShowTheEnvelope(t *testing.T) {
 		Must(client.StoreMessage(ctx, changed))(t)
 		Equal(t, Must(client.GetMessage(ctx, sent.ID))(t).Envelope, envelope)
 	}
-	changed.To = "b"
+	changed.ID, changed.To = "copy", "b"
 	Must(client.Send(ctx, changed))(t)
 	Equal(t, Must(client.Mailbox("b").Receive(ctx))(t).Envelope, envelope)
 }

@@ -5,15 +5,20 @@ import (
 	"math"
 	"time"
 
+	"google.golang.org/protobuf/reflect/protoreflect"
+
 	pb "meshstore/meshstorev1"
 )
 
-// MailboxSettings are the settings of a mailbox. A field that is 0 means no limit, or the default.
+// MailboxSettings are the settings of a mailbox. Configure changes only the fields that are not 0 or false. In a
+// MailboxStatus, 0 means no limit, or the default.
 type MailboxSettings struct {
 	// MaxMessages is the number of messages at which the mailbox is full, dead letters included.
 	MaxMessages int
-	// RefuseWhenFull gives senders ErrFull. By default a full mailbox drops its oldest messages.
+	// RefuseWhenFull gives senders ErrFull, as a full mailbox does by default.
 	RefuseWhenFull bool
+	// DropOldest makes a full mailbox accept messages, and delete its oldest instead.
+	DropOldest bool
 	// MaxAge is the time after which a message is deleted, at least 1 s.
 	MaxAge time.Duration
 	// MaxDeliveries is the number of deliveries after which a message that was not acknowledged becomes a dead letter.
@@ -36,9 +41,10 @@ type MailboxStatus struct {
 	Dropped uint64
 	// Expired counts the messages that were deleted because of their own expiry, or the mailbox's MaxAge.
 	Expired uint64
-	// Missed counts the publications that were not stored because the mailbox was full.
+	// Missed counts the publications that were not stored because the mailbox was full, or its subscriber
+	// could no longer read the subject.
 	Missed uint64
-	// Settings are the mailbox's own, or else the defaults for all mailboxes.
+	// Settings are those that apply: each is the mailbox's own, or else the common one.
 	Settings MailboxSettings
 }
 
@@ -51,7 +57,7 @@ type DeadLetter struct {
 	Reason string
 }
 
-// Configure replaces the settings of the mailbox.
+// Configure changes the settings that are given. Empty settings reset all, so that the mailbox inherits the common ones.
 func (m *Mailbox) Configure(ctx context.Context, settings MailboxSettings) error {
 	if m.name == "" {
 		return invalid("mailbox", "must not be empty; for the default settings use Client.ConfigureMailboxes")
@@ -59,7 +65,7 @@ func (m *Mailbox) Configure(ctx context.Context, settings MailboxSettings) error
 	return m.configure(ctx, settings)
 }
 
-// ConfigureMailboxes replaces the settings of all mailboxes that have none of their own.
+// ConfigureMailboxes is like Mailbox.Configure, for the common settings that all mailboxes inherit.
 func (c *Client) ConfigureMailboxes(ctx context.Context, settings MailboxSettings) error {
 	return c.Mailbox("").configure(ctx, settings)
 }
@@ -67,6 +73,9 @@ func (c *Client) ConfigureMailboxes(ctx context.Context, settings MailboxSetting
 func (m *Mailbox) configure(ctx context.Context, settings MailboxSettings) error {
 	if settings.MaxMessages < 0 || settings.MaxDeliveries < 0 || int64(settings.MaxDeliveries) > math.MaxUint32 {
 		return invalid("settings", "MaxMessages must not be negative, and MaxDeliveries must be from 0 to 4,294,967,295")
+	}
+	if settings.RefuseWhenFull && settings.DropOldest {
+		return invalid("settings", "must not have both RefuseWhenFull and DropOldest")
 	}
 	maxAge, ageErr := toMillis("MaxAge", settings.MaxAge)
 	claim, claimErr := toMillis("Claim", settings.Claim)
@@ -83,7 +92,15 @@ func (m *Mailbox) configure(ctx context.Context, settings MailboxSettings) error
 	if settings.RefuseWhenFull {
 		converted.WhenFull = pb.MailboxSettings_REFUSE
 	}
-	_, err := pb.NewMailboxClient(m.client).Configure(ctx, &pb.ConfigureMailboxRequest{Mailbox: m.name, Settings: converted})
+	request := &pb.ConfigureMailboxRequest{Mailbox: m.name, Settings: converted}
+	converted.ProtoReflect().Range(func(field protoreflect.FieldDescriptor, _ protoreflect.Value) bool {
+		request.UpdateMask = append(request.UpdateMask, string(field.Name()))
+		return true
+	})
+	if settings.DropOldest {
+		request.UpdateMask = append(request.UpdateMask, "when_full")
+	}
+	_, err := pb.NewMailboxClient(m.client).Configure(ctx, request)
 	return m.engine.explain(err)
 }
 
@@ -111,6 +128,7 @@ func mailboxStatus(status *pb.MailboxStatus, settings *pb.MailboxSettings) Mailb
 		Settings: MailboxSettings{
 			MaxMessages:    int(settings.GetMaxMessages()),
 			RefuseWhenFull: settings.GetWhenFull() == pb.MailboxSettings_REFUSE,
+			DropOldest:     settings.GetMaxMessages() > 0 && settings.GetWhenFull() == pb.MailboxSettings_DROP_OLDEST,
 			MaxAge:         fromMillis(settings.GetMaxAgeMs()),
 			MaxDeliveries:  int(settings.GetMaxDeliveries()),
 			Claim:          fromMillis(settings.GetClaimMs()),

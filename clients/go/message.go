@@ -15,8 +15,8 @@ const maxValueBytes = 1 << 20
 
 // Message is a message from one node of a mesh to another.
 type Message struct {
-	// ID, From and To are 1 to 255 bytes long. A message overwrites the one with the same ID. A publication has an Envelope.Subject
-	// instead of ID and To.
+	// ID, From and To are 1 to 255 bytes long. A message overwrites the one with the same ID, sender and receiver. A publication has
+	// an Envelope.Subject instead of ID and To.
 	ID   string `json:"id"`
 	From string `json:"from"`
 	To   string `json:"to"`

@@ -34,8 +34,8 @@ type Reply struct {
 // The request is sent once, even if the leader changes. This mailbox needs no consumer.
 //
 // Errors: ErrNotFound if nobody consumes the receiver's mailbox; ErrRefused if the handler has failed; context.DeadlineExceeded. After
-// a timeout the request is no longer delivered, and unless the error matches ErrUnknownOutcome, no transaction with a reply to it has
-// succeeded. If the context ends first, the outcome is unknown.
+// a timeout the request is no longer delivered, and unless the error matches ErrUnknownOutcome, no handler has committed changes for it, or
+// ever will. If the context ends first, the outcome is unknown.
 func (m *Mailbox) Request(ctx context.Context, to string, content []byte, timeout time.Duration) (Reply, error) {
 	return m.request(ctx, &pb.RequestReplyRequest{To: to, Content: content}, timeout)
 }
@@ -74,10 +74,17 @@ func (m *Mailbox) request(ctx context.Context, request *pb.RequestReplyRequest, 
 		return Reply{}, m.engine.explain(err)
 	}
 	if response.State != pb.RequestReplyResponse_REPLIED {
-		return Reply{}, errorf(context.DeadlineExceeded, "deadline of %v passed, waiting for the reply of %s", timeout, receiver)
+		timedOut := errorf(context.DeadlineExceeded, "deadline of %v passed, waiting for the reply of %s", timeout, receiver)
+		if response.HadEffects {
+			timedOut.Message += "; a handler has committed changes for the request"
+			timedOut.MayHaveApplied = true
+		}
+		return Reply{}, timedOut
 	}
 	if failure, failed := response.Headers[errorHeader]; failed {
-		return Reply{}, errorf(ErrRefused, "the handler of %s failed: %s", response.From, failure)
+		refused := errorf(ErrRefused, "the handler of %s failed: %s", response.From, failure)
+		refused.MayHaveApplied = response.HadEffects
+		return Reply{}, refused
 	}
 	return Reply{From: response.From, Content: response.Content, Headers: response.Headers}, nil
 }

@@ -241,6 +241,26 @@ impl View {
         Ok(setting)
     }
 
+    /// A value that `compute` derives from the records of one scope, and returns with its size in bytes. As with a
+    /// [setting](View::setting), it is computed again only after a write to the scope. `name` is a key in that scope, which
+    /// identifies the value.
+    pub fn derived<T: Any + Send + Sync>(
+        &self,
+        name: &Key,
+        compute: impl FnOnce() -> Result<(T, usize)>,
+    ) -> Result<Arc<T>> {
+        let cache = self.source.cache(name.scope());
+        if let Some(value) = cache.as_ref().and_then(|cache| cache.get_by_key::<T>(name)) {
+            return Ok(value);
+        }
+        let (value, bytes) = compute()?;
+        let value = Arc::new(value);
+        if let Some(cache) = cache {
+            cache.put_by_key(name, Arc::<T>::clone(&value), bytes);
+        }
+        Ok(value)
+    }
+
     /// Whether a scope has a pair in `start..end` (`None`: to its end). As with a [setting](View::setting), the result
     /// is cached, and read again only after a write to the scope.
     pub fn has_any(&self, scope: ScopeId, start: &[u8], end: Option<&[u8]>) -> Result<bool> {

@@ -1,6 +1,6 @@
 //! The write that a layer builds from a call: a transaction, its guards, and how to interpret its outcome.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meshstore_api::{
     Error,
@@ -24,6 +24,9 @@ pub struct Write {
     /// How many records the write attaches to which leases. [`update_counters`](crate::lease_keys::update_counters) must be called
     /// before the write is proposed.
     pub attached: Attachments,
+    /// The keys of the messages that it stores under ids that the caller chose.
+    /// [`check_overwrites`](crate::mesh::message::check_overwrites) must be called before the write is proposed.
+    pub chosen_ids: BTreeSet<Key>,
     /// The collections that the write changes, beginning with the one named in the request. Empty if the write cannot affect any
     /// other.
     pub affected: Vec<AffectedCollection>,
@@ -128,6 +131,7 @@ impl Write {
     pub fn with(mut self, other: Self) -> Self {
         self.guards.extend(other.guards);
         self.transaction.then.extend(other.transaction.then);
+        self.chosen_ids.extend(other.chosen_ids);
         self.meaning.unique_indexes.extend(other.meaning.unique_indexes);
         self.meaning.hidden.extend(other.meaning.hidden);
         self

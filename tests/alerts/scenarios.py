@@ -354,7 +354,7 @@ def overflow(cluster: Cluster, counter: str, *send: str) -> None:
 def mailbox_drops_a_message(cluster: Cluster) -> None:
     cluster.configure(1)
     cluster.start()
-    assert cluster.run("mailbox", "configure", "billing", "--max-messages=1")
+    assert cluster.run("mailbox", "configure", "billing", "--max-messages=1", "--when-full=drop-oldest")
     overflow(cluster, "dropped", "send", "--to=billing")
 
 

@@ -389,6 +389,7 @@ fn fill(program: &Path, cluster: &Cluster, name: &str) -> Vec<String> {
         format!("state put {name} up --lease {}", lease.trim()),
         format!("lock {name} -- true"),
         format!("message store --id {name} --from shop --to billing hello"),
+        format!("message retention set {name} --max-count 7"),
         format!("kv set one {{\"a\":1}} -n {name}"),
         format!("kv index create by-a a -n {name}"),
         format!("broker declare shop.{name} --index item"),
@@ -399,6 +400,7 @@ fn fill(program: &Path, cluster: &Cluster, name: &str) -> Vec<String> {
     }
     [
         "state get NAME --raw",
+        "--json message retention get NAME",
         "kv get one -n NAME --raw",
         "doc find shop.NAME {\"item\":\"tea\"} --raw",
         "mesh export NAME",

@@ -47,7 +47,7 @@ async fn stored_messages_are_delivered_in_the_order_of_their_transactions() {
 }
 
 #[track_caller]
-fn assert_denied<T>(result: Result<T, Error>) {
+pub(super) fn assert_denied<T>(result: Result<T, Error>) {
     assert!(matches!(result.as_ref().err(), Some(Error::PermissionDenied(_))), "{:?}", result.err());
 }
 
@@ -77,11 +77,19 @@ async fn an_engine_reads_only_its_own_mailbox_and_sends_only_in_its_own_name() {
     // No call may send under another sender's name, or overwrite another sender's message.
     let delivery = de.mailbox("de").next().await.unwrap();
     for forged in [message("new", "nl", "pt"), message("theirs", "de", "pt")] {
-        assert_denied(de.messages().store(forged.clone()).await);
-        assert_denied(de.messages().store_large(Message { content: vec![0; 2 << 20].into(), ..forged.clone() }).await);
-        assert_denied(de.commit(Transaction::default().change(Change::StoreMessage(forged.clone()))).await);
-        assert_denied(de.mailboxes().commit_mail(vec![forged.clone().into()]).await);
-        assert_denied(delivery.commit(vec![forged.into()], Transaction::default()).await);
+        let large = Message { content: vec![0; 2 << 20].into(), ..forged.clone() };
+        for result in [
+            de.messages().store(forged.clone()).await.map(drop),
+            de.messages().store_large(large).await.map(drop),
+            de.commit(Transaction::default().change(Change::StoreMessage(forged.clone()))).await.map(drop),
+            de.mailboxes().commit_mail(vec![forged.clone().into()]).await.map(drop),
+            delivery.commit(vec![forged.clone().into()], Transaction::default()).await.map(drop),
+        ] {
+            match forged.id.as_str() {
+                "new" => assert_denied(result),
+                taken => assert_eq!(result, Err(Error::already_exists("message", taken))),
+            }
+        }
     }
     assert_denied(delivery.commit(vec![], Transaction::default().put_state("k", "v")).await);
     assert_eq!(old.messages().get("theirs").await.unwrap().version, 1);

@@ -17,6 +17,8 @@ mod history;
 mod large_data;
 mod leases;
 mod lost_responses;
+mod mail_authority;
+mod mailbox_settings;
 mod mailboxes;
 mod meshes;
 mod patterns;

@@ -18,7 +18,7 @@ const _ = grpc.SupportPackageIsVersion7
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type MailboxClient interface {
 	// Sends messages, all at one revision, in the given order. RESOURCE_EXHAUSTED if a mailbox is full and rejects senders.
-	// ALREADY_EXISTS if an id is that of a message between two other parties.
+	// ALREADY_EXISTS if an id is that of a message with another sender or receiver.
 	Send(ctx context.Context, in *SendRequest, opts ...grpc.CallOption) (*SendResponse, error)
 	// Claims the next messages of a mailbox. Returns as soon as there is one, or with none after `wait_ms`.
 	Receive(ctx context.Context, in *ReceiveRequest, opts ...grpc.CallOption) (*ReceiveResponse, error)
@@ -51,12 +51,14 @@ type MailboxClient interface {
 	// Sends a request, and waits for its reply for up to 5 seconds. While the state is PENDING, repeat the call with the remaining
 	// timeout. NOT_FOUND, with the resource type `service` or `consumer`, if nobody serves the receiver.
 	//
-	// The request is a message whose `reply_to` is `_reply/` and 32 hexadecimal digits. The first message to that address is the
-	// reply, and later ones are dropped. A reply with the header `meshstore-error` reports that the handler has failed.
+	// The request is a message whose `reply_to` is `_reply/` and 32 hexadecimal digits. The reply is a message to that address,
+	// in the transaction that acknowledges the request or a message that forwards it. Later replies are dropped. A reply with the
+	// header `meshstore-error` reports that the handler has failed.
 	Request(ctx context.Context, in *RequestReplyRequest, opts ...grpc.CallOption) (*RequestReplyResponse, error)
 	// Deletes as many messages of a mailbox as fit into one transaction, in any state. Repeat it until `count` is 0.
 	Purge(ctx context.Context, in *PurgeMailboxRequest, opts ...grpc.CallOption) (*PurgeMailboxResponse, error)
-	// Subscribes a mailbox to a subject, or replaces that subscription. It covers the publications of all later revisions.
+	// Subscribes a mailbox to a subject, or replaces that subscription. It covers the publications of all later revisions, while the
+	// caller may read their subject.
 	Subscribe(ctx context.Context, in *SubscribeRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Ends a subscription. Messages that have arrived stay. NOT_FOUND, with the resource type `subscription`, if there is none.
 	Unsubscribe(ctx context.Context, in *UnsubscribeRequest, opts ...grpc.CallOption) (*WriteResponse, error)
@@ -67,7 +69,7 @@ type MailboxClient interface {
 	// Puts dead letters back into the queue as if they had never been delivered: at their old positions, or at the end if they have
 	// an ordering key.
 	Redrive(ctx context.Context, in *RedriveRequest, opts ...grpc.CallOption) (*RedriveResponse, error)
-	// Replaces the settings of a mailbox.
+	// Changes the settings of a mailbox.
 	Configure(ctx context.Context, in *ConfigureMailboxRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Shows how many messages a mailbox has, and the settings that apply to it. An unused name shows an empty mailbox.
 	Show(ctx context.Context, in *ShowMailboxRequest, opts ...grpc.CallOption) (*ShowMailboxResponse, error)
@@ -283,7 +285,7 @@ func (c *mailboxClient) ListActivity(ctx context.Context, in *ListMailboxActivit
 // for forward compatibility
 type MailboxServer interface {
 	// Sends messages, all at one revision, in the given order. RESOURCE_EXHAUSTED if a mailbox is full and rejects senders.
-	// ALREADY_EXISTS if an id is that of a message between two other parties.
+	// ALREADY_EXISTS if an id is that of a message with another sender or receiver.
 	Send(context.Context, *SendRequest) (*SendResponse, error)
 	// Claims the next messages of a mailbox. Returns as soon as there is one, or with none after `wait_ms`.
 	Receive(context.Context, *ReceiveRequest) (*ReceiveResponse, error)
@@ -316,12 +318,14 @@ type MailboxServer interface {
 	// Sends a request, and waits for its reply for up to 5 seconds. While the state is PENDING, repeat the call with the remaining
 	// timeout. NOT_FOUND, with the resource type `service` or `consumer`, if nobody serves the receiver.
 	//
-	// The request is a message whose `reply_to` is `_reply/` and 32 hexadecimal digits. The first message to that address is the
-	// reply, and later ones are dropped. A reply with the header `meshstore-error` reports that the handler has failed.
+	// The request is a message whose `reply_to` is `_reply/` and 32 hexadecimal digits. The reply is a message to that address,
+	// in the transaction that acknowledges the request or a message that forwards it. Later replies are dropped. A reply with the
+	// header `meshstore-error` reports that the handler has failed.
 	Request(context.Context, *RequestReplyRequest) (*RequestReplyResponse, error)
 	// Deletes as many messages of a mailbox as fit into one transaction, in any state. Repeat it until `count` is 0.
 	Purge(context.Context, *PurgeMailboxRequest) (*PurgeMailboxResponse, error)
-	// Subscribes a mailbox to a subject, or replaces that subscription. It covers the publications of all later revisions.
+	// Subscribes a mailbox to a subject, or replaces that subscription. It covers the publications of all later revisions, while the
+	// caller may read their subject.
 	Subscribe(context.Context, *SubscribeRequest) (*WriteResponse, error)
 	// Ends a subscription. Messages that have arrived stay. NOT_FOUND, with the resource type `subscription`, if there is none.
 	Unsubscribe(context.Context, *UnsubscribeRequest) (*WriteResponse, error)
@@ -332,7 +336,7 @@ type MailboxServer interface {
 	// Puts dead letters back into the queue as if they had never been delivered: at their old positions, or at the end if they have
 	// an ordering key.
 	Redrive(context.Context, *RedriveRequest) (*RedriveResponse, error)
-	// Replaces the settings of a mailbox.
+	// Changes the settings of a mailbox.
 	Configure(context.Context, *ConfigureMailboxRequest) (*WriteResponse, error)
 	// Shows how many messages a mailbox has, and the settings that apply to it. An unused name shows an empty mailbox.
 	Show(context.Context, *ShowMailboxRequest) (*ShowMailboxResponse, error)

@@ -133,9 +133,10 @@ type Envelope struct {
 	unknownFields protoimpl.UnknownFields
 
 	// Up to 64, with 8 KiB in total. Names are not empty. Unless `traceparent` is among them, the node adds the W3C trace context of
-	// the request, if its caller or the node traces it.
+	// the request, if its caller or the node traces it. Only the store sets names that begin with `meshstore-`.
 	Headers map[string]string `protobuf:"bytes,1,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key,proto3" protobuf_val:"bytes,2,opt,name=value,proto3"`
-	// The first sender. If it is empty, the node sets it when the message has a `destination` or is forwarded.
+	// The sender of the content. If it is empty, the node sets it when the message has a `destination` or is forwarded. Setting it
+	// requires the permission to send as that name.
 	Origin string `protobuf:"bytes,2,opt,name=origin,proto3" json:"origin,omitempty"`
 	// The final receiver. The store does not route by it.
 	Destination string `protobuf:"bytes,3,opt,name=destination,proto3" json:"destination,omitempty"`
@@ -1144,7 +1145,7 @@ type SetRetentionRequest struct {
 	unknownFields protoimpl.UnknownFields
 
 	Attempt *Attempt `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// The receiver. Empty: all mailboxes without a rule of their own.
+	// The receiver. Empty: the common rule, whose limits all mailboxes inherit.
 	Mailbox   string     `protobuf:"bytes,2,opt,name=mailbox,proto3" json:"mailbox,omitempty"`
 	Retention *Retention `protobuf:"bytes,3,opt,name=retention,proto3" json:"retention,omitempty"`
 	// The fields of `retention` to change, such as `max_count`; the others keep their stored values. Empty: all of them.

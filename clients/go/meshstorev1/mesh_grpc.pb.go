@@ -17,7 +17,8 @@ const _ = grpc.SupportPackageIsVersion7
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type MeshClient interface {
-	// Stores a message, at the end of its receiver's queue (see the service Mailbox). A message with the same id is overwritten.
+	// Stores a message, at the end of its receiver's queue (see the service Mailbox). A message with the same id is overwritten if it
+	// has the same sender, receiver, origin and destination; otherwise ALREADY_EXISTS.
 	// RESOURCE_EXHAUSTED if the mailbox is full and rejects senders.
 	StoreMessage(ctx context.Context, in *StoreMessageRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Reads a message by its id. NOT_FOUND if there is none.
@@ -28,7 +29,7 @@ type MeshClient interface {
 	ListMessages(ctx context.Context, in *ListMessagesRequest, opts ...grpc.CallOption) (*ListMessagesResponse, error)
 	// Stores a message with up to 64 MiB of content, which you send as a stream: first the header, then the chunks, in any order.
 	// The message becomes visible as a whole, once the stream has ended and everything has been checked, or not at all. A message
-	// with the same id is overwritten.
+	// with the same id is overwritten as by StoreMessage.
 	//
 	// INVALID_ARGUMENT if the chunks do not match the header or a checksum. RESOURCE_EXHAUSTED if too many large messages are being
 	// stored concurrently. DEADLINE_EXCEEDED if you send nothing for 30 seconds. To retry, send the whole stream again.
@@ -37,12 +38,12 @@ type MeshClient interface {
 	// to the same version of the message. ABORTED if the message is overwritten or deleted before the end. NOT_FOUND if there is
 	// none.
 	ReadLargeMessage(ctx context.Context, in *ReadLargeMessageRequest, opts ...grpc.CallOption) (Mesh_ReadLargeMessageClient, error)
-	// Limits the age and number of the messages in a mailbox. The rule replaces an earlier one. Older messages are deleted in the
+	// Limits the age and number of the messages in a mailbox. Its other settings stay. Older messages are deleted in the
 	// background, about a second later.
 	SetRetention(ctx context.Context, in *SetRetentionRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Reads the rule of a mailbox. NOT_FOUND if it has no rule of its own.
 	GetRetention(ctx context.Context, in *GetRetentionRequest, opts ...grpc.CallOption) (*GetRetentionResponse, error)
-	// Deletes the rule of a mailbox. NOT_FOUND if it has no rule of its own.
+	// Deletes the rule of a mailbox, and keeps its other settings. NOT_FOUND if it has no rule of its own.
 	DeleteRetention(ctx context.Context, in *DeleteRetentionRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Lists the rules, ordered by mailbox. The rule for all other mailboxes comes first.
 	ListRetention(ctx context.Context, in *ListRetentionRequest, opts ...grpc.CallOption) (*ListRetentionResponse, error)
@@ -386,7 +387,8 @@ func (c *meshClient) Transact(ctx context.Context, in *TransactRequest, opts ...
 // All implementations must embed UnimplementedMeshServer
 // for forward compatibility
 type MeshServer interface {
-	// Stores a message, at the end of its receiver's queue (see the service Mailbox). A message with the same id is overwritten.
+	// Stores a message, at the end of its receiver's queue (see the service Mailbox). A message with the same id is overwritten if it
+	// has the same sender, receiver, origin and destination; otherwise ALREADY_EXISTS.
 	// RESOURCE_EXHAUSTED if the mailbox is full and rejects senders.
 	StoreMessage(context.Context, *StoreMessageRequest) (*WriteResponse, error)
 	// Reads a message by its id. NOT_FOUND if there is none.
@@ -397,7 +399,7 @@ type MeshServer interface {
 	ListMessages(context.Context, *ListMessagesRequest) (*ListMessagesResponse, error)
 	// Stores a message with up to 64 MiB of content, which you send as a stream: first the header, then the chunks, in any order.
 	// The message becomes visible as a whole, once the stream has ended and everything has been checked, or not at all. A message
-	// with the same id is overwritten.
+	// with the same id is overwritten as by StoreMessage.
 	//
 	// INVALID_ARGUMENT if the chunks do not match the header or a checksum. RESOURCE_EXHAUSTED if too many large messages are being
 	// stored concurrently. DEADLINE_EXCEEDED if you send nothing for 30 seconds. To retry, send the whole stream again.
@@ -406,12 +408,12 @@ type MeshServer interface {
 	// to the same version of the message. ABORTED if the message is overwritten or deleted before the end. NOT_FOUND if there is
 	// none.
 	ReadLargeMessage(*ReadLargeMessageRequest, Mesh_ReadLargeMessageServer) error
-	// Limits the age and number of the messages in a mailbox. The rule replaces an earlier one. Older messages are deleted in the
+	// Limits the age and number of the messages in a mailbox. Its other settings stay. Older messages are deleted in the
 	// background, about a second later.
 	SetRetention(context.Context, *SetRetentionRequest) (*WriteResponse, error)
 	// Reads the rule of a mailbox. NOT_FOUND if it has no rule of its own.
 	GetRetention(context.Context, *GetRetentionRequest) (*GetRetentionResponse, error)
-	// Deletes the rule of a mailbox. NOT_FOUND if it has no rule of its own.
+	// Deletes the rule of a mailbox, and keeps its other settings. NOT_FOUND if it has no rule of its own.
 	DeleteRetention(context.Context, *DeleteRetentionRequest) (*WriteResponse, error)
 	// Lists the rules, ordered by mailbox. The rule for all other mailboxes comes first.
 	ListRetention(context.Context, *ListRetentionRequest) (*ListRetentionResponse, error)

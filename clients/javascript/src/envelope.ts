@@ -15,7 +15,7 @@ export interface Envelope {
   headers: Record<string, string>;
   /** How often the message was forwarded. */
   hops: number;
-  /** The first sender. */
+  /** The sender of the content. */
   origin?: string;
   /** The final receiver. */
   destination?: string;

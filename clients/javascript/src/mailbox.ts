@@ -6,6 +6,7 @@ import { expected, invalid } from './errors.js';
 import {
   Mailbox as Service,
   MailboxSettings_WhenFull as WhenFull,
+  MailboxSettingsSchema,
   type Delivery as DeliveryMessage,
   type MailboxSettings as SettingsMessage,
   type MailboxStatus as StatusMessage,
@@ -13,6 +14,7 @@ import {
 } from './generated/meshstore/v1/mailbox_pb.js';
 import {
   between,
+  type Checked,
   bytes,
   callback,
   flag,
@@ -160,11 +162,11 @@ export interface DeadLetter {
   reason: string;
 }
 
-/** An absent setting means no limit, or the default. */
+/** `configure` changes only the settings that are present. In a result, an absent one means no limit, or the default. */
 export interface MailboxSettings {
   /** The maximum number of messages, including dead letters. */
   maxMessages?: number;
-  /** Default: `dropOldest`. */
+  /** Default: `refuse`. */
   whenFull?: 'dropOldest' | 'refuse';
   /** Messages are deleted this many milliseconds after they arrive. */
   maxAgeMs?: number;
@@ -238,13 +240,13 @@ export class Mailboxes {
     });
   }
 
-  /** Replaces the default settings, used by mailboxes that have none of their own. Returns the revision. */
+  /** Like `Mailbox.configure`, for the common settings that all mailboxes inherit. */
   async configure(settings: MailboxSettings, options: Abortable = {}): Promise<bigint> {
-    const request = { settings: members(settings, SETTINGS) };
+    const request = settingsChange(settings);
     return (await this.#scope.until(options).call(method.configure, request)).revision;
   }
 
-  /** The default settings, used by mailboxes that have none of their own. */
+  /** The common settings, which all mailboxes inherit. */
   async settings(options: Abortable = {}): Promise<MailboxSettings> {
     return settingsOf(expected((await this.#scope.until(options).call(method.show, {})).settings));
   }
@@ -508,13 +510,13 @@ export class Mailbox implements AsyncIterable<Delivery> {
     }
   }
 
-  /** Replaces the settings of the mailbox, and returns the revision. */
+  /** Changes the given settings, and returns the revision. `{}` resets all, so that the mailbox inherits them. */
   async configure(settings: MailboxSettings, options: Abortable = {}): Promise<bigint> {
-    const request = { mailbox: this.name, settings: members(settings, SETTINGS) };
+    const request = { mailbox: this.name, ...settingsChange(settings) };
     return (await this.#scope.until(options).call(method.configure, request)).revision;
   }
 
-  /** The effective settings: the mailbox's own, or else the defaults. */
+  /** The effective settings: each is the mailbox's own, or else the common one. */
   async settings(options: Abortable = {}): Promise<MailboxSettings> {
     return settingsOf(expected((await this.#scope.until(options).call(method.show, { mailbox: this.name })).settings));
   }
@@ -746,8 +748,19 @@ function statusOf(status: StatusMessage): MailboxStatus {
   };
 }
 
+/** The fields of a request that changes the settings that are present. */
+function settingsChange(change: MailboxSettings): { settings: Checked<typeof SETTINGS>; updateMask: string[] } {
+  const settings = members(change, SETTINGS);
+  const present = MailboxSettingsSchema.fields.filter(
+    ({ localName }) => Reflect.get(settings, localName) !== undefined,
+  );
+  return { settings, updateMask: present.map(({ name }) => name) };
+}
+
 function settingsOf(stored: SettingsMessage): MailboxSettings {
-  const settings: MailboxSettings = { whenFull: stored.whenFull === WhenFull.REFUSE ? 'refuse' : 'dropOldest' };
+  const settings: MailboxSettings = {};
+  if (stored.maxMessages !== undefined)
+    settings.whenFull = stored.whenFull === WhenFull.REFUSE ? 'refuse' : 'dropOldest';
   for (const name of ['maxMessages', 'maxAgeMs', 'maxDeliveries', 'claimMs', 'dedupWindowMs'] as const) {
     if (stored[name] !== undefined) settings[name] = Number(stored[name]);
   }

@@ -4,7 +4,7 @@
 // backend retries a call unchanged, so after an outage the node's timeout may start too late. Therefore, when the
 // caller's timeout expires, a final call with no time left either withdraws the request or finds its reply.
 
-import { DeadlineExceeded, isFull, isRetryable, OutcomeUnknown, refused } from './errors.js';
+import { DeadlineExceeded, isFull, isRetryable, MeshstoreError, OutcomeUnknown, refused } from './errors.js';
 import {
   Mailbox as Service,
   RequestReplyResponse_State as State,
@@ -59,17 +59,32 @@ export async function sendRequest(request: Request, scope: Scope, timeoutMs = DE
   scope.connection.checkOpen();
   const identified = { ...request, requestId: crypto.getRandomValues(new Uint8Array(16)) };
   const expiresAt = performance.now() + timeoutMs;
-  const call = (within: Scope): Promise<RequestReplyResponse> => {
+  let isSent = false;
+  const call = async (within: Scope): Promise<RequestReplyResponse> => {
     const leftMs = Math.max(1, Math.floor(expiresAt - performance.now()));
-    return within.call(method.request, { ...identified, timeoutMs: BigInt(leftMs) });
+    const response = await within.call(method.request, { ...identified, timeoutMs: BigInt(leftMs) });
+    isSent = true;
+    return response;
   };
-  const response = (await awaitOutcome(call, scope, timeoutMs)) ?? (await awaitOutcome(call, scope, WITHDRAWAL_MS));
+  let response: RequestReplyResponse | undefined;
+  try {
+    response = (await awaitOutcome(call, scope, timeoutMs)) ?? (await awaitOutcome(call, scope, WITHDRAWAL_MS));
+  } catch (error) {
+    if (!isSent || !(error instanceof MeshstoreError) || error.mayHaveApplied) throw error;
+    throw new OutcomeUnknown(`outcome unknown: the request was sent, but its reply cannot be read: ${error.message}`);
+  }
   if (response?.state !== State.REPLIED) {
-    const waitingFor = `the reply of ${request.to}${response ? '' : '; the store did not respond'}`;
-    const details = { deadline_ms: String(timeoutMs), waiting_for: waitingFor, may_have_applied: String(!response) };
+    const effects = response?.hadEffects ? '; a handler has committed changes for the request' : '';
+    const doubt = response ? effects : '; the store did not respond';
+    const waitingFor = `the reply of ${request.to}${doubt}`;
+    const details = { deadline_ms: String(timeoutMs), waiting_for: waitingFor, may_have_applied: String(doubt !== '') };
     throw new DeadlineExceeded(`deadline of ${timeoutMs} ms passed, waiting for ${waitingFor}`, details);
   }
-  const { from, content, headers } = response;
+  const { from, content, headers, hadEffects } = response;
+  if (ERROR_HEADER in headers && hadEffects) {
+    const failure = `the handler of ${from} failed after another had committed changes: ${headers[ERROR_HEADER]}`;
+    throw new OutcomeUnknown(`outcome unknown: ${failure}`);
+  }
   if (ERROR_HEADER in headers) throw refused(`the handler of ${from} failed: ${headers[ERROR_HEADER]}`);
   return { from, content: new Uint8Array(content), headers: { ...headers } };
 }

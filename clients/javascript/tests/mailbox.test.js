@@ -86,12 +86,26 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
     expect((await inbox.receive(10)).map(textOf)).toEqual(['b', 'c']);
   });
 
+  test('settings change separately, and dropping is a choice', async () => {
+    const mailbox = storage.mailbox('separately');
+    const inherited = await mailbox.settings();
+    for (const [change, result] of [
+      [{ maxMessages: 2 }, { maxMessages: 2, whenFull: 'refuse' }],
+      [{ whenFull: 'dropOldest' }, { maxMessages: 2, whenFull: 'dropOldest' }],
+      [{ claimMs: 700 }, { maxMessages: 2, whenFull: 'dropOldest', claimMs: 700 }],
+      [{}, {}],
+    ]) {
+      await mailbox.configure(change);
+      expect(await mailbox.settings()).toEqual({ ...inherited, ...result });
+    }
+  });
+
   test('settings are kept, and a full mailbox refuses for good', async () => {
     const own = { maxMessages: 1, whenFull: 'refuse', maxAgeMs: 3_600_000, claimMs: 1_500, dedupWindowMs: 60_000 };
     await storage.mailbox('small').configure(own);
     await storage.mailboxes().configure({ maxDeliveries: 70 });
-    expect(await storage.mailbox('small').settings()).toEqual(own);
-    expect(await storage.mailboxes().settings()).toEqual({ maxDeliveries: 70, whenFull: 'dropOldest' });
+    expect(await storage.mailbox('small').settings()).toEqual({ ...own, maxDeliveries: 70 });
+    expect(await storage.mailboxes().settings()).toEqual({ maxDeliveries: 70 });
     await sender.send('small', '1');
     await expect(sender.send('small', '2')).rejects.toMatchObject({
       name: 'QuotaExceeded',
@@ -162,7 +176,7 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
     expect((await second.forward('hop3', 'b')).id).not.toBe(id);
     const third = await storage.mailbox('hop3').next();
     expect(textOf(third)).toBe('b');
-    expect(third.envelope).toEqual({ ...envelope, hops: 2, headers: { kept: '1', replaced: '2' } });
+    expect(third.envelope).toEqual({ ...envelope, origin: 'hop2', hops: 2, headers: { kept: '1', replaced: '2' } });
     await third.ack();
   });
 
@@ -207,11 +221,9 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
     await inbox.ack(batch);
     expect(textOf(await inbox.next())).toBe('second');
 
-    await sender.send('keys', 'stale', { ttlMs: 1, delayMs: 2 });
-    await until('the expiry', async () => {
-      expect(await inbox.next({ waitMs: 0 })).toBeUndefined();
-      return (await inbox.status()).discarded.expired === 1;
-    });
+    await sender.send('keys', 'stale', { ttlMs: 1 });
+    await until('the expiry', async () => (await inbox.status()).discarded.expired === 1);
+    expect(await inbox.next({ waitMs: 0 })).toBeUndefined();
   });
 
   test('a publication reaches each subscriber once, unless that is full', async () => {

@@ -169,7 +169,7 @@ class Store(Data[M]):
 
     @property
     def mailboxes(self) -> Mailboxes[M]:
-        """Lists mailboxes, and manages the default settings for mailboxes that have none of their own."""
+        """Lists mailboxes, and manages the common settings that they inherit."""
         return Mailboxes(self._link)
 
     def engine(

@@ -26,7 +26,7 @@ class Envelope:
     headers: Mapping[str, str] = field(default_factory=dict, hash=False)
     """Up to 64 headers, with 8 KiB in total. The store adds `traceparent` if the sender is in a span."""
     origin: str = ""
-    """The first sender. The store sets it when the message has a destination or is forwarded."""
+    """The sender of the content. The store sets it when the message has a destination or is forwarded."""
     destination: str = ""
     """The final receiver. Running engines route by it."""
     hop_limit: int = 0

@@ -90,11 +90,12 @@ class Subscription:
 
 @dataclass(frozen=True)
 class MailboxSettings:
-    """The settings of a mailbox. None means no limit, or the default time."""
+    """The settings of a mailbox. `configure` changes those that are not None. In a result, None is no limit, or the default."""
 
     max_messages: int | None = None
     """The number of messages at which the mailbox is full, dead letters included."""
-    when_full: Literal["drop_oldest", "refuse"] = "drop_oldest"
+    when_full: Literal["drop_oldest", "refuse"] | None = None
+    """What a full mailbox does with another message; by default it refuses the sender."""
     max_age: Seconds | None = None
     """Messages are deleted this long after their arrival."""
     max_deliveries: int | None = None
@@ -178,12 +179,12 @@ class Mailboxes(Handle[M]):
 
     @operation
     async def configure(self, settings: MailboxSettings) -> int:
-        """Replaces the settings of all mailboxes that have none of their own, and returns the revision."""
-        return await self._link.write("Mailbox/Configure", {"settings": _settings_fields(settings)})
+        """Like `Mailbox.configure`, for the common settings that all mailboxes inherit."""
+        return await self._link.write("Mailbox/Configure", _settings_change(settings))
 
     @operation
     async def settings(self) -> MailboxSettings:
-        """The settings of all mailboxes that have none of their own."""
+        """The common settings, which all mailboxes inherit."""
         return _settings((await self._link.call("Mailbox/Show", {}))["settings"])
 
 
@@ -375,13 +376,13 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
 
     @operation
     async def configure(self, settings: MailboxSettings) -> int:
-        """Replaces the settings of the mailbox, and returns the revision."""
-        request = {"mailbox": self.name, "settings": _settings_fields(settings)}
+        """Changes the settings that are not None, and returns the revision. `MailboxSettings()` resets all to the common ones."""
+        request = {"mailbox": self.name, **_settings_change(settings)}
         return await self._link.write("Mailbox/Configure", request)
 
     @operation
     async def settings(self) -> MailboxSettings:
-        """The settings that apply: the mailbox's own, or else the defaults for all mailboxes."""
+        """The settings that apply: each is the mailbox's own, or else the common one."""
         return _settings((await self._link.call("Mailbox/Show", {"mailbox": self.name}))["settings"])
 
     @operation
@@ -657,19 +658,21 @@ def _subscription(fields: Fields) -> Subscription:
     return Subscription(fields["mailbox"], fields["subject"], fields["lease"] or None, fields["max_pending"] or None)
 
 
-def _settings_fields(settings: MailboxSettings) -> Fields:
+def _settings_change(settings: MailboxSettings) -> Fields:
     if not isinstance(settings, MailboxSettings):
         raise wrong_type("settings", "a MailboxSettings", settings)
-    if settings.when_full not in ("drop_oldest", "refuse"):
+    if settings.when_full not in (None, "drop_oldest", "refuse"):
         raise invalid("when_full", "must be drop_oldest or refuse")
-    return {
+    fields = {
         "max_messages": settings.max_messages,
-        "when_full": settings.when_full.upper(),
+        "when_full": settings.when_full and settings.when_full.upper(),
         "max_age_ms": positive_milliseconds("max_age", settings.max_age) or None,
         "max_deliveries": settings.max_deliveries,
         "claim_ms": positive_milliseconds("claim_time", settings.claim_time) or None,
         "dedup_window_ms": positive_milliseconds("dedup_window", settings.dedup_window) or None,
     }
+    given = {name: value for name, value in fields.items() if value is not None}
+    return {"settings": given, "update_mask": list(given)}
 
 
 def _settings(fields: Fields) -> MailboxSettings:
@@ -678,7 +681,7 @@ def _settings(fields: Fields) -> MailboxSettings:
 
     return MailboxSettings(
         max_messages=fields["max_messages"],
-        when_full=fields["when_full"].lower(),
+        when_full=None if fields["max_messages"] is None else fields["when_full"].lower(),
         max_age=seconds("max_age_ms"),
         max_deliveries=fields["max_deliveries"],
         claim_time=seconds("claim_ms"),

@@ -118,6 +118,18 @@ def test_nacks_dead_letters_and_redrive(inbox, sender, name):
     assert contents(inbox.receive(10)) == [b"b", b"c", b"d"]
 
 
+def test_settings_change_separately_and_dropping_is_a_choice(meshstore_client):
+    mailbox = meshstore_client.mailbox("billing")
+    for change, result in [
+        (MailboxSettings(max_messages=2), MailboxSettings(2, "refuse")),
+        (MailboxSettings(when_full="drop_oldest"), MailboxSettings(2, "drop_oldest")),
+        (MailboxSettings(max_deliveries=3), MailboxSettings(2, "drop_oldest", max_deliveries=3)),
+        (MailboxSettings(), MailboxSettings()),
+    ]:
+        mailbox.configure(change)
+        assert mailbox.settings() == result
+
+
 def test_settings_and_a_full_mailbox(meshstore_client):
     db = meshstore_client
     own = MailboxSettings(1, "refuse", max_age=3600, max_deliveries=3, claim_time=1.5, dedup_window=60)

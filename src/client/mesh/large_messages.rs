@@ -53,8 +53,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub type Progress = Arc<dyn Fn(u64) + Send + Sync>;
 
 impl Messages {
-    /// Stores a message with up to 64 MiB of content, and overwrites one with the same id. The message appears with its whole
-    /// content at once, or not at all. The call gets one more second for each MiB, in addition to the client's deadline.
+    /// Stores a message with up to 64 MiB of content, and overwrites one with the same id and parties. The message appears with
+    /// its whole content at once, or not at all. The call gets one more second for each MiB, in addition to the client's deadline.
     ///
     /// Errors: as for [`store`](Self::store), with the limit of 64 MiB; `ResourceExhausted` if too many large messages are
     /// being stored at the moment.

@@ -28,7 +28,7 @@ impl Messages {
         Self { client: self.client.with_read(mode) }
     }
 
-    /// Stores a message, and overwrites one with the same id.
+    /// Stores a message. It overwrites one with the same id, sender and receiver; any other with that id is `AlreadyExists`.
     ///
     /// Errors: `InvalidArgument` if the id, sender or receiver is empty or longer than 255 bytes, or the content larger than 1
     /// MiB; for such content see [`store_large`](Self::store_large).

@@ -9,8 +9,8 @@ use meshstore_api::{
 use super::mailbox::check_name;
 use crate::{Client, Page, PageRequest, ReadMode, Retention, Stored, Written, pages};
 
-/// The retention rules for messages; see [`Client::retention`]. A mailbox holds the messages to one receiver. `None` means all
-/// mailboxes that have no rule of their own.
+/// The retention rules for messages; see [`Client::retention`]. A mailbox holds the messages to one receiver. `None` means the
+/// common rule, whose limits all mailboxes inherit.
 #[derive(Clone, Debug)]
 pub struct Retentions {
     client: Client,
@@ -46,7 +46,7 @@ impl Retentions {
         <(String, Stored<Retention>)>::try_from(response).map(|(_, stored)| stored)
     }
 
-    /// Deletes the rule of a mailbox.
+    /// Deletes the limits of a mailbox, and keeps its other settings.
     ///
     /// Errors: `NotFound` if there is none.
     pub async fn delete(&self, mailbox: Option<&str>) -> Result<Written> {

@@ -184,7 +184,7 @@ impl OpenTransaction {
 
 /// Messages.
 impl OpenTransaction {
-    /// Stores a message, and overwrites one with the same id.
+    /// Stores a message. It overwrites one with the same id, sender and receiver; any other makes the commit fail.
     ///
     /// Errors: `Refused` if the transaction has ended.
     pub fn store_message(&self, message: Message) -> Result<()> {

@@ -5,7 +5,7 @@ use meshstore_api::{
     error::Fault,
     model::{
         Key, Record,
-        transaction::{Compare, NumberField, Relation, ScopeField},
+        transaction::{Compare, Relation, ScopeField},
     },
 };
 
@@ -33,11 +33,7 @@ impl<B: Base> Overlay<'_, B> {
         Ok(match compare {
             Compare::Exists { key, exists } => self.exists(key)? == *exists,
             Compare::Number { key, field, relation, to } => {
-                let number = self.inspect(key, |record| match field {
-                    NumberField::Version => record.version,
-                    NumberField::CreateRevision => record.create_revision,
-                    NumberField::ModRevision => record.mod_revision,
-                })?;
+                let number = self.inspect(key, |record| record.number(*field))?;
                 relation.holds(&number.unwrap_or(0), to)
             }
             Compare::Value { key, relation, to } => {

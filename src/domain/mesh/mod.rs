@@ -2,7 +2,7 @@
 //!
 //! Each of the five tables has its own file. Common rules:
 //!
-//! * storing overwrites what is there, and keeps `created_at`;
+//! * storing overwrites what is there, and keeps `created_at`; a message is overwritten only by one between the same parties;
 //! * reading or deleting what does not exist is `NotFound`, with kind and name;
 //! * ids, keys and destinations must not be empty or longer than their limit;
 //! * JSON is checked and then stored byte for byte (`domain/json.rs`), so no number loses a digit;

@@ -46,10 +46,12 @@ pub fn write(transaction: Transaction) -> Result<Write> {
     }
     let mut written = BTreeSet::new();
     let mut attached = Attachments::default();
+    let mut chosen_ids = BTreeSet::new();
     let mut operations = Vec::with_capacity(changes.len());
     for (index, change) in changes.into_iter().enumerate() {
         let prepared = change_to_write(change).map_err(|error| locate_error("changes", index, error))?;
         attached.join(prepared.attached);
+        chosen_ids.extend(prepared.chosen_ids);
         compares.extend(prepared.transaction.compares);
         for operation in prepared.transaction.then {
             if let Operation::Put { key, .. } | Operation::Delete { key } = &operation
@@ -62,7 +64,7 @@ pub fn write(transaction: Transaction) -> Result<Write> {
         }
     }
     check_count("preconditions", compares.len(), limits::COMPARES)?;
-    Ok(Write { attached, ..Write::compared(compares, operations) })
+    Ok(Write { attached, chosen_ids, ..Write::compared(compares, operations) })
 }
 
 fn key(record: &RecordId) -> Result<Key> {

@@ -49,6 +49,11 @@ const ROLE_PREFIX: &[u8] = b"r";
 /// Prefix of the keys of grants. It is followed by the escaped grantee, then by the granted rule or role.
 const GRANT_PREFIX: &[u8] = b"g";
 
+/// Prefix of the names under which the rules of callers are cached. No record has it.
+const CACHE_PREFIX: &[u8] = b"\0";
+/// About how many bytes a decoded rule takes.
+const DECODED_RULE_BYTES: usize = 192;
+
 /// Max roles. They are listed in a single response.
 const MAX_ROLES: usize = 250;
 /// Max bytes of a role: its description and rules.
@@ -343,16 +348,31 @@ pub fn effective_rules(view: &View, principal: &Principal) -> Result<Vec<Effecti
             }
         }
     }
-    Ok(effective)
+    Ok(held_by(principal, effective).collect())
+}
+
+fn held_by(principal: &Principal, rules: Vec<EffectiveRule>) -> impl Iterator<Item = EffectiveRule> {
+    rules.into_iter().filter_map(|held| Some(EffectiveRule { rule: held.rule.held_by(principal)?, ..held }))
 }
 
 /// The [`effective_rules`] of a caller, plus the rules of the roles that it has through its groups.
 pub fn rules_with_roles(view: &View, principal: &Principal, roles: &Roles) -> Result<Vec<EffectiveRule>> {
     let mut effective = effective_rules(view, principal)?;
     for name in roles {
-        effective.extend(rules_of_role(view, name, "its groups")?);
+        effective.extend(held_by(principal, rules_of_role(view, name, "its groups")?));
     }
     Ok(effective)
+}
+
+/// Whether a principal with these roles may do something. A write that relies on this needs the guard [`unchanged`].
+pub(crate) fn allows(view: &View, principal: &Principal, roles: &Roles, needed: &Rule) -> Result<bool> {
+    let name = [CACHE_PREFIX, &codec::encode_payload(&(principal.to_string(), roles))].concat();
+    let held = view.derived(&SCOPE.key(&name), || {
+        let rules: Vec<Rule> = rules_with_roles(view, principal, roles)?.into_iter().map(|held| held.rule).collect();
+        let bytes = rules.len() * DECODED_RULE_BYTES;
+        Ok((rules, bytes))
+    })?;
+    Ok(needed.is_covered_by(&held))
 }
 
 /// The rules of a role, as given to the grantee `to`; none if there is no such role.

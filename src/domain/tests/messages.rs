@@ -16,6 +16,7 @@ use meshstore_api::{
         mesh::{Chunk, Message, MessageFilter, PageRequest, Retention, UploadHeader},
         proposal::{Action, Guards, Proposal},
         transaction::Transaction,
+        update_mask::UpdateMask,
     },
 };
 use meshstore_core::{
@@ -212,7 +213,13 @@ fn fill(store: &mut Store, to: &str, timestamps: impl IntoIterator<Item = i64>) 
 }
 
 fn rule(store: &mut Store, mailbox: &str, max_age_ms: Option<u64>, max_count: Option<u64>) {
-    write(store, retention::set(mailbox, Retention { max_age_ms, max_count }).unwrap()).unwrap();
+    let edit = retention::edit(&view(store), mailbox, Retention { max_age_ms, max_count }, &UpdateMask::ALL);
+    write(store, edit.unwrap()).unwrap();
+}
+
+fn delete_rule(store: &mut Store, mailbox: &str) {
+    let delete = retention::delete(&view(store), mailbox);
+    write(store, delete.unwrap()).unwrap();
 }
 
 #[test]
@@ -231,7 +238,7 @@ fn the_default_rule_applies_to_mailboxes_without_their_own() {
     for (mailbox, expected) in [("a", 3..5), ("a\0", 1..5), ("a\0b", 3..5), ("b", 0..5), ("\u{10ffff}", 3..5)] {
         assert_eq!(timestamps(&store, mailbox), expected.collect::<Vec<i64>>(), "{mailbox:?}");
     }
-    write(&mut store, retention::delete("a\0").unwrap()).unwrap();
+    delete_rule(&mut store, "a\0");
     assert_eq!(sweep(&mut store, &mut trim), 1);
     assert_eq!(timestamps(&store, "a\0"), [3, 4]);
 }
@@ -506,7 +513,7 @@ fn trimming_deletes_no_more_than_the_excess() {
     for _ in 0..10 {
         match step(&store, &mut trim) {
             Step::Propose(compares, transaction) => {
-                write(&mut store, retention::delete("t").unwrap()).unwrap();
+                delete_rule(&mut store, "t");
                 let outcome = propose(&mut store, Guards { compares, ..Guards::default() }, transaction);
                 assert_eq!(outcome, Outcome::Raced);
                 assert_eq!(timestamps(&store, "t").len() as i64, ONE_STEP + 1);

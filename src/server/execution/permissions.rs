@@ -320,6 +320,11 @@ impl Permit {
         &self.grantee.roles
     }
 
+    /// The caller, if the stored roles and grants are all that decides what it may do.
+    pub(crate) fn authenticated(&self) -> Option<&Grantee> {
+        self.authority.has_tls.then_some(&self.grantee)
+    }
+
     /// Whether the caller is authenticated.
     pub(crate) fn is_known(&self) -> bool {
         self.grantee.principal.is_known()

@@ -23,6 +23,7 @@ impl Caller {
 
     /// Authorises a write, and adds the guards and records that queues, leases, the fence and the audit trail need.
     pub(super) fn complete(&self, view: &View, mut write: Write) -> Result<Write> {
+        message::check_overwrites(view, &mut write)?;
         if let Some(permit) = &self.permit {
             self.authorise_leases(view, permit, &mut write)?;
             authorise_replaced_messages(view, permit, &mut write)?;

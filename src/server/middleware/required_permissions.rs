@@ -141,13 +141,19 @@ macro_rules! of_a_service {
 
 of_a_service!(BeginMigrationRequest UndoMigrationRequest SteerMigrationRequest ListMigrationsRequest);
 
-/// The permission required to store a message: to write as its sender.
-pub(crate) fn sender_rule(message: Option<&v1::Message>) -> Rule {
-    rule(Permission::Write, Surface::Messages, message.map_or("", |message| &message.from))
+/// The permissions required to send or store a message: to write as its sender, and as the origin that it names.
+pub(crate) fn message_rules(message: Option<&v1::Message>) -> impl Iterator<Item = Rule> {
+    let sender = rule(Permission::Write, Surface::Messages, message.map_or("", |message| &message.from));
+    [sender].into_iter().chain(origin_rule(message.and_then(|message| message.envelope.as_deref())))
 }
 
-fn sender_rules(messages: &[v1::OutgoingMessage]) -> impl Iterator<Item = Rule> {
-    messages.iter().map(|outgoing| sender_rule(outgoing.message.as_ref()))
+fn origin_rule(envelope: Option<&v1::Envelope>) -> Option<Rule> {
+    let origin = &envelope?.origin;
+    (!origin.is_empty()).then(|| rule(Permission::Write, Surface::Messages, origin))
+}
+
+fn outgoing_rules(messages: &[v1::OutgoingMessage]) -> impl Iterator<Item = Rule> {
+    messages.iter().flat_map(|outgoing| message_rules(outgoing.message.as_ref()))
 }
 
 /// The resource for the messages to a receiver or, if none is given, from a sender. All messages if neither is given.
@@ -155,13 +161,13 @@ fn messages_of(to: Option<&String>, from: Option<&String>) -> Resource {
     to.or(from).map_or_else(|| Resource::all(Surface::Messages), |name| Resource::one(Surface::Messages, name))
 }
 
-needs!(|request, _access| vec![sender_rule(request.message.as_ref())]; StoreMessageRequest);
+needs!(|request, _access| message_rules(request.message.as_ref()).collect(); StoreMessageRequest);
 needs!(|request, access| of(access, |_| messages_of(request.to.as_ref(), request.from.as_ref())); ListMessagesRequest);
 
 needs! {
     |request, _access| match request.messages.is_empty() {
-        true => vec![sender_rule(None)],
-        false => sender_rules(&request.messages).collect(),
+        true => message_rules(None).collect(),
+        false => outgoing_rules(&request.messages).collect(),
     };
     SendRequest
 }
@@ -170,26 +176,16 @@ needs! {
     |request, access| {
         let mailbox = of(access, |surface| Resource::one(surface, &request.mailbox));
         let transaction = transaction_rules(&request.preconditions, &request.changes);
-        mailbox.into_iter().chain(sender_rules(&request.send)).chain(transaction).collect()
+        mailbox.into_iter().chain(outgoing_rules(&request.send)).chain(transaction).collect()
     };
     AckRequest
 }
 
-/// In grants, a subject is written as a mailbox name with this prefix.
-const SUBJECT_PREFIX: &str = "subject/";
-
-/// The resource for all subjects that match a subject or a subject pattern.
-fn subjects(pattern: &str) -> Resource {
-    match pattern.split_once(['*', '>']) {
-        Some((beginning, _)) => Resource::beginning(Surface::Messages, &format!("{SUBJECT_PREFIX}{beginning}")),
-        None => Resource::one(Surface::Messages, &format!("{SUBJECT_PREFIX}{pattern}")),
-    }
-}
-
 fn mail_rules(mail: &v1::Mail) -> impl Iterator<Item = Rule> {
     let subject = mail.envelope.as_ref().map(|envelope| &envelope.subject).filter(|subject| !subject.is_empty());
-    let publishing = subject.map(|subject| Rule { permission: Permission::Write, resource: subjects(subject) });
-    [sender_rule(mail.message.as_ref())].into_iter().chain(publishing)
+    let publishing =
+        subject.map(|subject| Rule { permission: Permission::Write, resource: Resource::subjects(subject) });
+    message_rules(mail.message.as_ref()).chain(origin_rule(mail.envelope.as_ref())).chain(publishing)
 }
 
 needs! {
@@ -207,7 +203,7 @@ needs! {
 needs! {
     |request, _access| {
         let v1::Subscription { mailbox, subject, .. } = request.subscription.clone().unwrap_or_default();
-        vec![rule(Permission::Write, Surface::Messages, &mailbox), Rule { permission: Permission::Read, resource: subjects(&subject) }]
+        vec![rule(Permission::Write, Surface::Messages, &mailbox), Rule { permission: Permission::Read, resource: Resource::subjects(&subject) }]
     };
     SubscribeRequest
 }
@@ -271,7 +267,7 @@ impl RequiredPermissions for v1::TransactRequest {
 
 fn transaction_rules(preconditions: &[v1::Precondition], changes: &[v1::Change]) -> impl Iterator<Item = Rule> {
     let conditions = preconditions.iter().filter_map(|one| record_rule(Permission::Read, one.record.as_ref()));
-    conditions.chain(changes.iter().filter_map(|one| change_rule(one.change.as_ref()?)))
+    conditions.chain(changes.iter().filter_map(|one| one.change.as_ref()).flat_map(change_rules))
 }
 
 /// `None` if no record is named. Such a request is refused later.
@@ -300,16 +296,16 @@ fn extent_rule(extent: &v1::Extent) -> Option<Rule> {
     Some(Rule { permission: Permission::Read, resource })
 }
 
-fn change_rule(change: &v1::change::Change) -> Option<Rule> {
+fn change_rules(change: &v1::change::Change) -> Vec<Rule> {
     use v1::change::Change;
-    let write = |surface, name: &str| Some(rule(Permission::Write, surface, name));
+    let write = |surface, name: &str| vec![rule(Permission::Write, surface, name)];
     match change {
-        Change::StoreMessage(message) => Some(sender_rule(Some(message))),
+        Change::StoreMessage(message) => message_rules(Some(message)).collect(),
         Change::PutState(value) => write(Surface::State, &value.key),
         Change::SaveNodeState(value) => write(Surface::NodeState, &value.key),
         Change::SaveRoute(value) => write(Surface::Routes, &value.key),
         Change::SaveConfig(value) => write(Surface::Config, &value.key),
-        Change::Delete(deleted) => record_rule(Permission::Write, Some(deleted)),
+        Change::Delete(deleted) => record_rule(Permission::Write, Some(deleted)).into_iter().collect(),
         Change::AppendEntry(entry) => write(Surface::Logs, &entry.group),
     }
 }

@@ -52,6 +52,79 @@ fn a_reply_is_one_transaction_with_the_acknowledgement_or_the_request_times_out(
 }
 
 #[test]
+fn a_forwarded_request_that_timed_out_has_no_effect_or_says_so() {
+    with_mesh("a", async |lab| {
+        for front_writes in [false, true] {
+            let serve = async {
+                let request = lab.client.mailbox("front").next().await.unwrap();
+                let checked = Transaction::default().put_state("checked", "");
+                let changes = if front_writes { checked } else { Transaction::default() };
+                request.commit(vec![request.relayed("worker").with_content("checked")], changes).await.unwrap();
+                let forwarded = lab.client.mailbox("worker").next().await.unwrap();
+                // Just after the timeout, and again when the request's record has expired.
+                for _ in 0..2 {
+                    sleep(5 * SECOND).await;
+                    let paid = Transaction::default().put_state("paid", "");
+                    for mail in [vec![forwarded.reply_mail("").unwrap()], vec![]] {
+                        assert!(matches!(forwarded.commit(mail, paid.clone()).await, Err(Error::NotFound { .. })));
+                    }
+                }
+                forwarded.ack().await.unwrap();
+            };
+            let request = async {
+                sleep(SECOND).await;
+                lab.client.mailbox("a").request("front", "pay", 4 * SECOND).await.unwrap_err()
+            };
+            let ((), error) = tokio::join!(serve, request);
+            assert!(matches!(error, Error::DeadlineExceeded { .. }), "{error}");
+            assert_eq!(error.may_have_applied(), front_writes);
+            assert!(lab.client.state().get("paid").await.is_err());
+        }
+    });
+}
+
+#[test]
+fn a_request_that_fails_after_effects_or_loses_its_grant_has_an_unknown_outcome() {
+    with_mesh("a", async |lab| {
+        let caller = lab.restricted_to("a").await.mailbox("a");
+        let request = async || {
+            sleep(SECOND).await;
+            caller.request("front", "pay", MINUTE).await.unwrap_err()
+        };
+        let fail_later = async {
+            let first = lab.client.mailbox("front").next().await.unwrap();
+            first.commit(vec![first.relayed("worker")], Transaction::default().put_state("checked", "")).await.unwrap();
+            let second = lab.client.mailbox("worker").next().await.unwrap();
+            second
+                .commit_mail(vec![second.reply_mail("").unwrap().with_header("meshstore-error", "no")])
+                .await
+                .unwrap();
+        };
+        let ((), error) = tokio::join!(fail_later, request());
+        assert!(matches!(error, Error::Unknown(_)), "{error}");
+
+        let revoke = async {
+            let _held = lab.client.mailbox("front").next().await.unwrap();
+            lab.client.policy().revoke("service/billing", "write messages:a".parse().unwrap()).await.unwrap();
+        };
+        let ((), error) = tokio::join!(revoke, request());
+        assert!(matches!(error, Error::Unknown(_)), "{error}");
+    });
+}
+
+#[test]
+fn a_forwarded_message_loses_the_headers_of_the_store() {
+    with_mesh("a", async |lab| {
+        let _running = lab.start("a").await;
+        lab.client.mailbox("shop").send_mail(Mail::new("shop", "a", "").with_destination("nowhere")).await.unwrap();
+        let notice = lab.client.mailbox("shop").next().await.unwrap();
+        assert_eq!(notice.envelope().headers["meshstore-undeliverable"], "no-such-node");
+        notice.relay("victim").await.unwrap();
+        assert!(lab.client.mailbox("victim").next().await.unwrap().envelope().headers.is_empty());
+    });
+}
+
+#[test]
 fn a_reply_wakes_its_call_and_a_repeated_call_sends_nothing() {
     with_mesh("a-b", async |lab| {
         lab.restricted_to("a").await;
@@ -89,7 +162,7 @@ fn an_abandoned_request_and_a_late_reply_leave_nothing() {
         };
         delivery.nack(HOUR).await.unwrap();
         sleep(15 * SECOND).await;
-        jobs.send(&delivery.envelope().reply_to, "late").await.unwrap();
+        assert!(matches!(delivery.reply("late").await, Err(Error::NotFound { .. })));
         assert_eq!(lab.client.mailboxes().list_all("").await.unwrap(), []);
     });
 }

@@ -2,7 +2,7 @@
 //! delete nothing that is still needed, and must eventually go idle.
 
 use super::*;
-use meshstore_api::proto::ReadResponse;
+use meshstore_api::{model::update_mask::UpdateMask, proto::ReadResponse};
 
 /// A sweep must go idle within this many steps on a store this small.
 const SWEEP_STEPS: usize = 500;
@@ -15,7 +15,8 @@ impl Case {
             max_count: [None, Some(1), Some(2), Some(u64::MAX), Some(0)][input.below(5)],
         };
         assert_eq!(Retention::from(sent(&v1::Retention::from(retention))), retention);
-        match retention::set(&mailbox, retention).and_then(|write| self.done(write)) {
+        let edit = retention::edit(&self.replica.view(), &mailbox, retention, &UpdateMask::ALL);
+        match edit.and_then(|write| self.done(write)) {
             Ok(_) => drop(self.rules.insert(mailbox, retention)),
             Err(error) => refused(&error),
         }
@@ -24,7 +25,8 @@ impl Case {
 
     pub(super) fn unset(&mut self, input: &mut Input<'_>) {
         let mailbox = mailbox(input);
-        match retention::delete(&mailbox).and_then(|write| self.done(write)) {
+        let delete = retention::delete(&self.replica.view(), &mailbox);
+        match delete.and_then(|write| self.done(write)) {
             Ok(_) => drop(self.rules.remove(&mailbox).expect("there was a rule")),
             Err(error) => {
                 assert!(!self.rules.contains_key(&mailbox));

@@ -132,6 +132,21 @@ changes! {
     SettingsChange of Settings { unique_names: bool, refuse_findings: bool }
 }
 
+impl MailboxSettingsChange {
+    /// The change that has the effect of this one and then a later one.
+    #[must_use]
+    pub fn followed_by(self, later: Self) -> Self {
+        Self {
+            max_messages: later.max_messages.or(self.max_messages),
+            when_full: later.when_full.or(self.when_full),
+            max_age_ms: later.max_age_ms.or(self.max_age_ms),
+            max_deliveries: later.max_deliveries.or(self.max_deliveries),
+            claim_ms: later.claim_ms.or(self.claim_ms),
+            dedup_window_ms: later.dedup_window_ms.or(self.dedup_window_ms),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

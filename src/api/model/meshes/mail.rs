@@ -11,6 +11,8 @@ use crate::model::{
     millis,
 };
 
+/// The prefix of the headers that only the store sets. The exception is [`ERROR_HEADER`] on a reply.
+const STORE_HEADER_PREFIX: &str = "meshstore-";
 /// The header with the name of the service to which a message was sent.
 pub const SERVICE_HEADER: &str = "meshstore-service";
 /// The reply header that carries the handler's error.
@@ -23,6 +25,11 @@ pub const MESSAGE_ID_HEADER: &str = "meshstore-message-id";
 pub const DESTINATION_HEADER: &str = "meshstore-destination";
 
 const REPLY_PREFIX: &str = "_reply/";
+
+/// Whether a header is one of the store's. Case is ignored, since receivers may pass headers on to HTTP.
+pub fn is_store_header(name: &str) -> bool {
+    name.get(..STORE_HEADER_PREFIX.len()).is_some_and(|prefix| prefix.eq_ignore_ascii_case(STORE_HEADER_PREFIX))
+}
 
 /// The address to which the reply to a request is sent.
 pub fn reply_address(request_id: u128) -> String {
@@ -38,9 +45,11 @@ pub fn request_of(address: &str) -> Option<u128> {
 /// The metadata of a message, which is preserved when the message is forwarded. Empty strings and zeros mean unset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Envelope {
-    /// Headers. The node adds the W3C trace context of a sender that is in a span, unless `traceparent` is set.
+    /// Headers. The node adds the W3C trace context of a sender that is in a span, unless `traceparent` is set. Names
+    /// that begin with `meshstore-` are the store's.
     pub headers: BTreeMap<String, String>,
-    /// The first sender. The node sets it when the message has a destination or is forwarded.
+    /// The sender of the content. The node sets it when the message has a destination or is forwarded. Naming another needs the
+    /// permission to send as that name.
     pub origin: String,
     /// The final receiver. The store does not route by it.
     pub destination: String,
@@ -120,7 +129,7 @@ impl Mail {
         Self { forwards: received.id.clone(), ..Self::new(&received.to, to, Bytes::new()) }
     }
 
-    /// Replaces the content. Forwarded mail then gets a new id.
+    /// Replaces the content. Forwarded mail then gets a new id, and its sender becomes its origin.
     #[must_use]
     pub fn with_content(mut self, content: impl Into<Bytes>) -> Self {
         self.message.content = content.into();
@@ -128,8 +137,8 @@ impl Mail {
         self
     }
 
-    /// Sets the id. An existing message with this id is overwritten if it is from or to the sender; otherwise the
-    /// request fails.
+    /// Sets the id. An existing message with this id is overwritten if it has the same sender and receiver;
+    /// otherwise the request fails.
     #[must_use]
     pub fn with_id(mut self, id: impl Into<String>) -> Self {
         self.message.id = id.into();
@@ -214,7 +223,8 @@ pub struct MailReceipt {
     pub duplicate: bool,
     /// The number of subscribers that got a publication.
     pub subscribers: u32,
-    /// The number of subscribers that missed it because their mailboxes were full.
+    /// The number of subscribers that missed it: their mailboxes are full or would not keep it for its delay, or they may no
+    /// longer read the subject.
     pub missed: u32,
 }
 

@@ -75,9 +75,9 @@ pub struct DeadLetter {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WhenFull {
     /// It accepts the message, and deletes the oldest one about a second later.
-    #[default]
     DropOldest,
     /// It refuses the sender.
+    #[default]
     Refuse,
 }
 
@@ -156,7 +156,8 @@ pub struct DiscardedMail {
     pub dropped: u64,
     /// Deleted because of their own expiry, or the mailbox's `max_age_ms`.
     pub expired: u64,
-    /// Publications that were not stored because the mailbox was full.
+    /// Publications that were not stored because the mailbox was full or would not keep them for their delay, or because its
+    /// subscriber could no longer read the subject.
     pub missed: u64,
 }
 

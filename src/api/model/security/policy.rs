@@ -3,6 +3,7 @@
 //! ```text
 //! write namespace:billing*        change values of the namespaces whose names have this prefix
 //! read config                     see all of the runtime configuration
+//! write messages:{name}           use the mailbox that has the principal's own name
 //! admin *                         everything, and allow it to others
 //! ```
 //!
@@ -24,6 +25,10 @@ const MESSAGE_NAME_BYTES: usize = 128;
 const WILDCARD: &str = "*";
 /// The prefix that distinguishes a role from a rule in the text of a grant.
 const ROLE_PREFIX: &str = "role ";
+/// In a rule, a subject is written as a mailbox name with this prefix.
+const SUBJECT_PREFIX: &str = "subject/";
+/// In the name of a resource, stands for the name of the principal that holds the rule.
+const OWN_NAME: &str = "{name}";
 
 /// The namespace that holds etcd's keys. In the text of a rule it precedes a range of them.
 pub const ETCD_NAMESPACE: &str = "etcd";
@@ -126,6 +131,14 @@ impl Resource {
         Self { surface: Some(surface), name: name.into(), ..Self::everything() }
     }
 
+    /// All subjects that match a subject or a subject pattern.
+    pub fn subjects(pattern: &str) -> Self {
+        match pattern.split_once(['*', '>']) {
+            Some((beginning, _)) => Self::beginning(Surface::Messages, &format!("{SUBJECT_PREFIX}{beginning}")),
+            None => Self::one(Surface::Messages, &format!("{SUBJECT_PREFIX}{pattern}")),
+        }
+    }
+
     /// A range of etcd's keys.
     pub fn etcd_keys(range: KeyRange) -> Self {
         Self { key_range: Some(range), ..Self::one(Surface::Namespaces, ETCD_NAMESPACE) }
@@ -162,6 +175,10 @@ impl Resource {
         self.surface == Some(surface) && !self.name.is_empty()
     }
 
+    fn names_subjects(&self) -> bool {
+        self.surface == Some(Surface::Messages) && self.name.starts_with(SUBJECT_PREFIX)
+    }
+
     /// Whether `other` is part of this resource.
     fn covers(&self, other: &Self) -> bool {
         match self.surface {
@@ -170,7 +187,11 @@ impl Resource {
             _ if self.key_range.is_some() => other
                 .key_range()
                 .is_some_and(|keys| keys.is_covered_by(self.key_range_for(other).into_iter().collect())),
-            _ if self.is_prefix => other.name.starts_with(&self.name),
+            _ if self.is_part_of(Surface::Messages) && self.names_subjects() != other.names_subjects() => false,
+            // Whoever grants a rule with a placeholder must hold it for every name that may be filled in.
+            _ if self.is_prefix => {
+                other.name.split_once(OWN_NAME).map_or(&*other.name, |(fixed, _)| fixed).starts_with(&self.name)
+            }
             _ => !other.is_prefix && other.name == self.name,
         }
     }
@@ -237,6 +258,18 @@ impl Rule {
     /// Whether this rule permits everything that `needed` requires.
     pub fn covers(&self, needed: &Self) -> bool {
         self.permission >= needed.permission && self.resource.covers(&needed.resource)
+    }
+
+    /// This rule as it applies to a principal: with its name in place of `{name}`. `None` if the principal has no name, or if
+    /// the name would turn a rule for mailboxes into one for subjects.
+    pub fn held_by(mut self, principal: &Principal) -> Option<Self> {
+        if !self.resource.name.contains(OWN_NAME) {
+            return Some(self);
+        }
+        let (Principal::Service(name) | Principal::Person(name)) = principal else { return None };
+        let named_subjects = self.resource.names_subjects();
+        self.resource.name = self.resource.name.replace(OWN_NAME, name);
+        (self.resource.names_subjects() == named_subjects).then_some(self)
     }
 
     /// Whether the rules in `held` permit everything that this rule requires. Several key ranges may cover it jointly.
@@ -429,6 +462,30 @@ fn denial_message(principal: &Principal, missing: &Rule) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rule_for_mailboxes_covers_no_subject() {
+        let covers = |held: &str, pattern: &str| held.parse::<Resource>().unwrap().covers(&Resource::subjects(pattern));
+        for held in ["messages:s*", "messages:subject*"] {
+            assert!(!covers(held, "payroll.march") && !covers(held, ">"), "{held}");
+        }
+        for held in ["*", "messages", "messages:subject/*", "messages:subject/payroll.*"] {
+            assert!(covers(held, "payroll.march") && covers(held, "payroll.>"), "{held}");
+        }
+    }
+
+    #[test]
+    fn a_rule_can_refer_to_the_name_of_its_holder() {
+        let held = |rule: &str, principal: &str| {
+            rule.parse::<Rule>().unwrap().held_by(&principal.parse().unwrap()).map(|rule| rule.to_string())
+        };
+        assert_eq!(held("write messages:lab/{name}", "service/de1.de").unwrap(), "write messages:lab/de1.de");
+        assert_eq!(held("read messages:subject/{name}.*", "person/ada").unwrap(), "read messages:subject/ada.*");
+        assert_eq!(held("write messages:{name}/*", "service/subject"), None);
+        assert_eq!(held("write messages:{name}", "anonymous"), None);
+        let may_grant = |held: &str| held.parse::<Resource>().unwrap().covers(&"state:a/{name}".parse().unwrap());
+        assert!(may_grant("state:a/*") && !may_grant("state:a/{*"));
+    }
 
     fn rule(text: &str) -> Rule {
         text.parse().unwrap()

@@ -25,6 +25,8 @@ pub const FLOOR: u32 = 26;
 const FLOOR_RELEASE: &str = "0.1.6";
 /// Audited reads have a chain of their own, which the previous release would neither list, expire nor erase.
 pub const CHAIN_OF_READS: u32 = 27;
+/// A mailbox stores only the settings that it does not inherit, in a form that the previous release cannot read.
+pub const INHERITED_SETTINGS: u32 = 27;
 /// The highest level that this binary supports.
 pub const LEVEL: u32 = CHAIN_OF_READS;
 

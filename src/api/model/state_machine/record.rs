@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Key, key::unescape, keyspace, zero_copy};
+use crate::model::{Key, key::unescape, keyspace, transaction::NumberField, zero_copy};
 
 /// A value with its versions, times, index entries and references.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +30,15 @@ pub struct Record {
 }
 
 impl Record {
+    /// One of the numbers that a transaction can compare.
+    pub fn number(&self, field: NumberField) -> u64 {
+        match field {
+            NumberField::Version => self.version,
+            NumberField::CreateRevision => self.create_revision,
+            NumberField::ModRevision => self.mod_revision,
+        }
+    }
+
     /// A copy that owns its memory. The original may be a slice of a larger buffer, which it keeps alive.
     #[must_use]
     pub fn detached(&self) -> Self {

@@ -23,7 +23,7 @@ pub(super) struct HopArgs {
 pub(super) struct EnvelopeArgs {
     #[command(flatten)]
     hop: HopArgs,
-    /// First sender [default: --from, once the message has a destination or is relayed]
+    /// Sender of the content, as whom you must be allowed to send [default: --from, once the message has a destination or is relayed]
     #[arg(long, value_name = "NODE")]
     origin: Option<String>,
     /// Final receiver, for those who relay the message

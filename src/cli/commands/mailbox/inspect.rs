@@ -20,7 +20,7 @@ pub(crate) struct Configure {
     /// Name of the receiver
     #[arg(required_unless_present = "all_others")]
     mailbox: Option<String>,
-    /// The settings of all mailboxes that have none of their own
+    /// The common settings, which a mailbox inherits unless it has its own value
     #[arg(long, conflicts_with = "mailbox")]
     all_others: bool,
     #[command(flatten)]
@@ -33,7 +33,7 @@ struct Changes {
     /// The mailbox is full at this many messages, dead letters included; 0 lifts the limit
     #[arg(long, value_name = "N")]
     max_messages: Option<u64>,
-    /// What a full mailbox does with another message
+    /// What a full mailbox does with another message; initially refuse
     #[arg(long, value_name = "ACTION")]
     when_full: Option<FullAction>,
     /// Delete messages that are older than this, such as 7d; at least 1s, or 0 to lift the limit
@@ -70,12 +70,10 @@ impl Configure {
 
 impl From<Changes> for MailboxSettingsChange {
     fn from(changes: Changes) -> Self {
-        let when_full = match changes.when_full {
-            Some(FullAction::Refuse) => Some(WhenFull::Refuse),
-            Some(FullAction::DropOldest) => Some(WhenFull::DropOldest),
-            // Without a limit there is nothing to refuse.
-            None => (changes.max_messages == Some(0)).then(WhenFull::default),
-        };
+        let when_full = changes.when_full.map(|action| match action {
+            FullAction::Refuse => WhenFull::Refuse,
+            FullAction::DropOldest => WhenFull::DropOldest,
+        });
         Self {
             max_messages: changes.max_messages.map(|max| (max > 0).then_some(max)),
             when_full,
@@ -134,8 +132,9 @@ pub(super) async fn show(session: &Session, name: String) -> Result<(), Failure>
     let claim_ms = settings.claim_ms.unwrap_or(limits::CLAIM_DEFAULT_MS);
     let dedup_window_ms = settings.dedup_window_ms.unwrap_or(limits::DEDUP_WINDOW_DEFAULT_MS);
     let when_full = match settings.when_full {
-        WhenFull::DropOldest => "drop-oldest",
-        WhenFull::Refuse => "refuse",
+        WhenFull::Refuse if settings.max_messages.is_some() => "refuse",
+        // As in the API, a mailbox without a limit refuses nobody.
+        WhenFull::Refuse | WhenFull::DropOldest => "drop-oldest",
     };
     let mut object = status_object(&status);
     if let Value::Object(members) = &mut object {

@@ -59,7 +59,7 @@ pub(crate) enum Command {
     },
     /// Change only the given settings of a mailbox
     #[command(
-        after_help = "A mailbox without settings of its own starts from those of all others. `message retention delete` deletes its own.\n\nExamples:\n  meshstore mailbox configure node-2 --max-messages 10000 --when-full refuse\n  meshstore mailbox configure --all-others --max-deliveries 5 --claim 1m"
+        after_help = "Settings that you leave out stay as they are. A mailbox inherits each one that it has not set from --all-others.\n\nExamples:\n  meshstore mailbox configure node-2 --max-messages 10000 --when-full refuse\n  meshstore mailbox configure --all-others --max-deliveries 5 --claim 1m"
     )]
     Configure(inspect::Configure),
     /// List the messages of a mailbox that are no longer delivered

@@ -21,7 +21,7 @@ pub(crate) struct Send {
     /// Receiver of the message
     #[arg(long, value_name = "NODE")]
     to: String,
-    /// Id of the message; overwrites one from or to the sender [default: a new one, which is printed]
+    /// Id of the message; overwrites one with the same sender and receiver [default: a new one, which is printed]
     #[arg(long)]
     id: Option<String>,
     /// Drop the message if this sender recently used the key for this receiver

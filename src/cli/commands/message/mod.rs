@@ -21,7 +21,7 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Store a message; this overwrites one with the same id
+    /// Store a message; this overwrites one with the same id, sender and receiver
     #[command(
         after_help = "Pass CONTENT as text, @FILE to read a file, or - to read standard input. Write @@ for a leading @. Content over 1 MiB is sent in chunks.\n\nExamples:\n  meshstore message store --from node-1 --to node-2 hello\n  meshstore message store --id m-7 --from node-1 --to node-2 \\\n    --timestamp 1700000000 @photo.jpg\n  meshstore message store --from node-1 --to node-2 --file film.mp4"
     )]

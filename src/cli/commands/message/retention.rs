@@ -18,7 +18,7 @@ use crate::{
 pub(crate) enum Command {
     /// Set how long messages to a receiver are kept, and how many; omitted limits are unchanged
     #[command(
-        after_help = "Give --max-age, --max-count, or both. The age of a message counts from when it was stored, by the leader's clock. If there are too many messages, those that were stored first are deleted, whatever their timestamps.\n\nExamples:\n  meshstore message retention set node-2 --max-count 10000\n  meshstore message retention set --all-others --max-age 168h"
+        after_help = "Give --max-age, --max-count, or both. The age of a message counts from when it was stored, by the leader's clock. If there are too many messages, those that were stored first are deleted, whatever their timestamps, unless the mailbox refuses senders.\n\nExamples:\n  meshstore message retention set node-2 --max-count 10000\n  meshstore message retention set --all-others --max-age 168h"
     )]
     Set(Set),
     /// Show the retention rule of a receiver
@@ -37,7 +37,7 @@ pub(crate) enum Command {
 pub(crate) struct Mailbox {
     /// Receiver of the messages
     mailbox: Option<String>,
-    /// The rule for all receivers that have none of their own
+    /// The common rule, whose limits a receiver inherits unless it has its own
     #[arg(long)]
     all_others: bool,
 }

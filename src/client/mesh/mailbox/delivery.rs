@@ -140,7 +140,7 @@ impl Delivery {
     }
 
     /// Deletes the message and sends another in the same transaction, so that the hop happens exactly once. The new
-    /// message gets this one's envelope. Its content can have up to 1 MiB, unless it is identical to this message's
+    /// message gets this one's envelope, but other content makes this mailbox its origin. Its content can have up to 1 MiB, unless it is identical to this message's
     /// content.
     pub async fn forward(&self, to: impl Into<String>, content: impl Into<Bytes>) -> Result<Committed> {
         let content = content.into();

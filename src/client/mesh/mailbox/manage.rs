@@ -11,7 +11,7 @@ use meshstore_api::{
 
 use super::{
     DeadLetter, Mailbox, MailboxActivity, MailboxSettings, MailboxSettingsChange, MailboxStatus, MailboxTotals,
-    Mailboxes, check_name,
+    Mailboxes, WhenFull, check_name,
 };
 use crate::{Page, PageRequest, Written, pages, transport::endpoints::Preference};
 
@@ -48,14 +48,14 @@ impl Mailboxes {
         Ok(list::convert(self.client.call(Preference::Leader, request).await?.mailboxes))
     }
 
-    /// Like [`Mailbox::configure`], for all mailboxes that have no settings of their own.
+    /// Like [`Mailbox::configure`], for the common settings, which all mailboxes inherit.
     ///
     /// Errors: `InvalidArgument`.
     pub async fn configure(&self, change: impl Into<MailboxSettingsChange>) -> Result<Written> {
         self.client.mailbox("").send_settings(change.into()).await
     }
 
-    /// The settings of all mailboxes that have none of their own.
+    /// The common settings, which all mailboxes inherit.
     ///
     /// Errors: as for any read.
     pub async fn settings(&self) -> Result<MailboxSettings> {
@@ -137,7 +137,7 @@ impl Mailbox {
         }
     }
 
-    /// Changes the settings of the mailbox. Whole [`MailboxSettings`] replace them.
+    /// Changes the settings that a [`MailboxSettingsChange`] names. Whole [`MailboxSettings`] set all, so none is inherited.
     ///
     /// Errors: `InvalidArgument`.
     pub async fn configure(&self, change: impl Into<MailboxSettingsChange>) -> Result<Written> {
@@ -152,11 +152,16 @@ impl Mailbox {
         self.client.write(v1::ConfigureMailboxRequest { attempt: None, mailbox, settings, update_mask: mask.0 }).await
     }
 
-    /// The settings that apply: the mailbox's own, or else those of all mailboxes.
+    /// The settings that apply: each is the mailbox's own, or else the common one.
     ///
     /// Errors: as for any read.
     pub async fn settings(&self) -> Result<MailboxSettings> {
-        expected("settings", self.show().await?.settings)?.try_into()
+        let mut settings = MailboxSettings::try_from(expected("settings", self.show().await?.settings)?)?;
+        // Without a limit the field is unset. Whoever adds a limit to these settings has not chosen to drop messages.
+        if settings.max_messages.is_none() {
+            settings.when_full = WhenFull::Refuse;
+        }
+        Ok(settings)
     }
 
     /// How many messages the mailbox has in each state, how old they are, and how many it has discarded.

@@ -70,8 +70,8 @@ impl Mailbox {
     /// if the leader changes. This mailbox needs no consumer.
     ///
     /// Errors: `NotFound` of the kind `consumer` or `service` if the recipient has no consumer or instance; `Refused`
-    /// if the handler has failed; `DeadlineExceeded`. After a timeout the request is no longer delivered, and unless
-    /// the error [may have applied](Error::may_have_applied), no transaction with a reply to it has succeeded.
+    /// if the handler has failed; `Unknown`; `DeadlineExceeded`. After a timeout the request is no longer delivered, and unless
+    /// the error [may have applied](Error::may_have_applied), no handler has committed changes for it, or ever will.
     pub async fn request(
         &self,
         to: impl Into<Recipient>,
@@ -82,24 +82,26 @@ impl Mailbox {
         if !(1..=limits::REQUEST_TIMEOUT_MAX_MS).contains(&millis(timeout)) {
             return Err(Error::invalid("timeout", format!("{timeout:?}"), "must be from 1 millisecond to 5 minutes"));
         }
-        let timed_out = |may_have_applied| Error::DeadlineExceeded {
+        let timed_out = |doubt: Option<&str>| Error::DeadlineExceeded {
             cause: Cause::Other,
             deadline_ms: millis(timeout),
-            waiting_for: format!(
-                "the reply of {to}{}",
-                if may_have_applied { "; the store did not respond" } else { "" }
-            ),
-            may_have_applied,
+            waiting_for: format!("the reply of {to}{}", doubt.map(|doubt| format!("; {doubt}")).unwrap_or_default()),
+            may_have_applied: doubt.is_some(),
         };
         let expires_at = Instant::now() + timeout;
         let outcome = self.await_outcome(self.new_request(to.clone(), content.into()), expires_at);
-        let response = timeout_at(expires_at + WITHDRAWAL_TIMEOUT, outcome).await.map_err(|_| timed_out(true))??;
+        let response = timeout_at(expires_at + WITHDRAWAL_TIMEOUT, outcome)
+            .await
+            .map_err(|_| timed_out(Some("the store did not respond")))??;
         if response.state() != State::Replied {
-            return Err(timed_out(false));
+            return Err(timed_out(response.had_effects.then_some("a handler has committed changes for the request")));
         }
-        let v1::RequestReplyResponse { revision, leader_id, from, content, headers, .. } = response;
+        let v1::RequestReplyResponse { revision, leader_id, from, content, headers, had_effects, .. } = response;
         self.client.observe_write(Written { revision, leader_id });
         match headers.get(ERROR_HEADER) {
+            Some(error) if had_effects => Err(Error::Unknown(format!(
+                "the handler of {from} failed after another had committed changes: {error}"
+            ))),
             Some(error) => Err(Error::Refused(format!("the handler of {from} failed: {error}"))),
             None => Ok(Reply { from, content, headers }),
         }
@@ -126,15 +128,19 @@ impl Mailbox {
         request: v1::RequestReplyRequest,
         expires_at: Instant,
     ) -> Result<v1::RequestReplyResponse> {
+        let mut is_sent = false;
         loop {
             let remaining = expires_at.saturating_duration_since(Instant::now());
             let wait = remaining.min(Duration::from_millis(limits::REQUEST_POLL_MS));
             let encoded = v1::RequestReplyRequest { timeout_ms: millis(remaining).max(1), ..request.clone() }.encode();
             let call = Call::new(&self.client, v1::RequestReplyRequest::METHOD.name, Preference::Leader);
             match call.with_wait(wait).run(&encoded).await.and_then(v1::RequestReplyRequest::decode) {
-                Ok(response) if response.state() == State::Pending => {}
+                Ok(response) if response.state() == State::Pending => is_sent = true,
                 Err(error) if error.is_retryable() && !error.is_full() => {
                     tokio::time::sleep(self.client.shared.jitter.backoff(1)).await;
+                }
+                Err(error) if is_sent => {
+                    return Err(Error::Unknown(format!("the request was sent, but its reply cannot be read: {error}")));
                 }
                 outcome => return outcome,
             }

@@ -136,9 +136,11 @@ pub fn finish(upload: UploadId, message: Message, content: LargeContent) -> Resu
     put.entries.push(reference(&external));
     let all_bytes_arrived =
         Compare::Value { key: upload.open_key(), relation: Relation::Equal, to: encode_counter(content.size) };
+    let chosen_ids = [key.clone()].into();
     let then = vec![Operation::Put { key, put }, Operation::Delete { key: upload.open_key() }];
     Ok(Write {
         transaction: Transaction { compares: vec![all_bytes_arrived], then, otherwise: vec![] },
+        chosen_ids,
         meaning: Meaning::on_failed_compare(not_open()),
         ..Write::default()
     })

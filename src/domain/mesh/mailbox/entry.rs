@@ -219,6 +219,10 @@ impl QueuedMessage {
         Self::read(view, found.record_key.clone())?.ok_or_else(missing)
     }
 
+    pub(super) fn id(&self) -> String {
+        String::from_utf8_lossy(&self.key.user_bytes()).into_owned()
+    }
+
     pub(super) fn decode(&self, view: &View) -> Result<Stored<Message>> {
         message::decode(view, &self.key, &self.record)
     }

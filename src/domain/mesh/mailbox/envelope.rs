@@ -4,7 +4,8 @@ use meshstore_api::{
     Error, Result, limits,
     model::{
         Entry,
-        mail::Envelope,
+        mail::{ERROR_HEADER, Envelope, is_store_header, request_of},
+        mesh::Message,
         trace::{TRACEPARENT, TRACESTATE},
     },
 };
@@ -35,6 +36,22 @@ pub(in crate::mesh) fn check(envelope: &Envelope) -> Result<()> {
     check_headers(envelope)
 }
 
+/// Checks that a sender has set nothing by which receivers recognise the store's own mail. Errors: `InvalidArgument`.
+pub(in crate::mesh) fn check_reserved(message: &Message) -> Result<()> {
+    let Envelope { headers, reply_to, .. } = &message.envelope;
+    let reports_failure = |name: &str| name == ERROR_HEADER && request_of(&message.to).is_some();
+    if let Some(name) = headers.keys().find(|name| is_store_header(name) && !reports_failure(name)) {
+        let rule = "must not have a name that begins with meshstore-, since only the store sets those";
+        return Err(Error::invalid("envelope.headers", name, rule));
+    }
+    // Otherwise anybody could reply to a request, by sending themselves a message with its address.
+    if request_of(reply_to).is_some() {
+        let rule = "must not be the reply address of a request; to pass a request on, forward it";
+        return Err(Error::invalid("envelope.reply_to", reply_to, rule));
+    }
+    Ok(())
+}
+
 /// Checks the envelope with which a message is forwarded. Errors: `InvalidArgument`.
 pub(super) fn check_for_forwarding(envelope: &Envelope) -> Result<()> {
     let mut rest = envelope.clone();
@@ -45,7 +62,7 @@ pub(super) fn check_for_forwarding(envelope: &Envelope) -> Result<()> {
     check_headers(envelope)
 }
 
-fn check_headers(envelope: &Envelope) -> Result<()> {
+pub(super) fn check_headers(envelope: &Envelope) -> Result<()> {
     check_count("envelope.headers", envelope.headers.len(), limits::MESSAGE_HEADERS)?;
     if envelope.headers.contains_key("") {
         return Err(Error::invalid("envelope.headers", "", "must not have an empty name"));

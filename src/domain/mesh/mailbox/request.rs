@@ -4,6 +4,10 @@
 //! keeps a retried call from sending the request again, and receives the reply. So a reply needs neither a mailbox nor
 //! a deletion, and survives a change of the leader. Reply and timeout both overwrite the record, so only one of them
 //! happens.
+//!
+//! A request may be forwarded under other ids, so the timeout cannot delete every message that stands for it. Instead each
+//! transaction that [acts on](record_effects) one checks the record. If it does not reply, it writes the record again, and the
+//! record's version then tells the sender that a timeout or a failure does not mean "not applied".
 
 use std::collections::BTreeMap;
 
@@ -14,7 +18,7 @@ use meshstore_api::{
     limits,
     model::{
         Key, Record, ScopeId, keyspace, kind,
-        mail::{Mail, reply_address},
+        mail::{Mail, request_of},
         transaction::{Compare, Operation, Put},
     },
 };
@@ -24,6 +28,8 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
+    entry::QueuedMessage,
+    expiry,
     send::{Outbox, SendContext, ServiceLookup},
     topics,
 };
@@ -40,6 +46,8 @@ const SCOPE: ScopeId = ScopeId::new(keyspace::REQUESTS, keyspace::NO_SCOPE);
 /// For how long the record outlasts the timeout, so that a late attempt of the call still finds it, in milliseconds.
 const GRACE_MS: u64 = 2_000;
 const ID_BYTES: usize = 16;
+/// The version of a record that only the request and its reply or timeout have written.
+const UNTOUCHED_VERSION: u64 = 2;
 
 /// The value of a request's record. Frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,13 +77,12 @@ pub struct Request {
 
 impl Request {
     /// Errors: `InvalidArgument`.
-    pub fn new(request_id: &[u8], mail: Mail, timeout_ms: u64, context: SendContext) -> Result<Self> {
+    pub fn new(request_id: &[u8], mut mail: Mail, timeout_ms: u64, context: SendContext) -> Result<Self> {
         if request_id.len() != ID_BYTES {
             return Err(Error::invalid("request_id", "", format!("must have {ID_BYTES} bytes")));
         }
         check_range("timeout_ms", timeout_ms, 1..=limits::REQUEST_TIMEOUT_MAX_MS)?;
         let id = xxh3_128(&[request_id, mail.message.from.as_bytes()].concat());
-        let mut mail = mail.with_reply_to(reply_address(id));
         mail.ttl_ms = timeout_ms;
         let outbox = Outbox::of_request(mail, SendContext { call_id: id, ..context })?;
         Ok(Self { id, timeout_ms, outbox })
@@ -91,6 +98,11 @@ impl Request {
         view.record(&self.key())?.map(|record| decode(view, &record)).transpose()
     }
 
+    /// Whether a handler changed something for the request, in a transaction before its reply or timeout.
+    pub fn had_effects(&self, view: &View) -> Result<bool> {
+        Ok(view.record(&self.key())?.is_some_and(|record| record.version > UNTOUCHED_VERSION))
+    }
+
     /// The write that sends it, if it has no record yet. Errors: those of `resolve` and of sending.
     pub fn send(&self, view: &View, resolve: impl Fn(ServiceLookup<'_>) -> Result<String>) -> Result<Write> {
         // The id is derived from the caller's input, so it must not be able to overwrite another sender's message.
@@ -104,11 +116,11 @@ impl Request {
         Ok(write)
     }
 
-    /// The write that times the request out: it deletes the message, and any later reply is discarded. `None` unless
+    /// The write that times the request out: it deletes the message, and any later reply fails. `None` unless
     /// the request is pending.
     pub fn time_out(&self, view: &View) -> Result<Option<Write>> {
         let mut write = Write::default();
-        if pending(view, &mut write, self.id)?.is_none() {
+        if !matches!(guarded_state(view, &mut write, self.id)?, Some((RequestState::Pending, _))) {
             return Ok(None);
         }
         write.transaction.then.push(put(self.id, &RequestState::TimedOut, GRACE_MS));
@@ -117,30 +129,73 @@ impl Request {
     }
 }
 
+/// The id of the request that a message stands for, if any.
+fn id_of(view: &View, message: &QueuedMessage) -> Result<Option<u128>> {
+    // All requests expire, and most other messages need not be decoded.
+    if !expiry::is_due(&message.record, u64::MAX) {
+        return Ok(None);
+    }
+    Ok(request_of(&MessageRecord::decode(view, &message.key, &message.record)?.envelope.reply_to))
+}
+
+/// Checks that a request is among the messages that a transaction acknowledges. Errors: `Refused`.
+pub(super) fn check_claimed(view: &View, id: u128, acknowledged: &[QueuedMessage]) -> Result<()> {
+    for message in acknowledged {
+        if id_of(view, message)? == Some(id) {
+            return Ok(());
+        }
+    }
+    let reason =
+        "only the holder of a request's claim can reply to it: send the reply in the transaction that acknowledges it";
+    Err(Error::Refused(reason.into()))
+}
+
+/// Extends a write that has effects, and acknowledges these messages, to note that in the requests among them. `now_ms` is the
+/// current log time. Errors: `NotFound` for the claim on a request that has timed out.
+pub(super) fn record_effects(
+    view: &View,
+    write: &mut Write,
+    acknowledged: &[QueuedMessage],
+    now_ms: u64,
+) -> Result<()> {
+    for message in acknowledged {
+        let Some(id) = id_of(view, message)? else { continue };
+        match guarded_state(view, write, id)? {
+            Some((RequestState::Pending, record)) => update(write, id, &record, &RequestState::Pending, now_ms),
+            Some((RequestState::Replied { .. }, _)) => {}
+            Some((RequestState::TimedOut, _)) | None => {
+                return Err(Error::NotFound { kind: kind::CLAIM, name: message.id() });
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Extends `write` to store the reply to a request, if that is pending. `now_ms` is the current log time. Errors:
 /// `InvalidArgument`.
 pub(super) fn reply(view: &View, write: &mut Write, id: u128, reply: MessageRecord, now_ms: u64) -> Result<()> {
     let MessageRecord { from, body: Body::Inline(content), envelope, .. } = reply else {
         return Err(Error::invalid("content", "", "of a reply must have at most 1 MiB"));
     };
-    let has_reply = write.written_keys().any(|written| *written == key(id));
-    if !has_reply && let Some(record) = pending(view, write, id)? {
-        let ttl_ms = record.expires_at_ms.unwrap_or_default().saturating_sub(now_ms).max(GRACE_MS);
-        write.transaction.then.push(put(
-            id,
-            &RequestState::Replied { from, content, headers: envelope.headers },
-            ttl_ms,
-        ));
+    if let Some((RequestState::Pending, record)) = guarded_state(view, write, id)? {
+        update(write, id, &record, &RequestState::Replied { from, content, headers: envelope.headers }, now_ms);
     }
     Ok(())
 }
 
-/// The record of a request, if that is pending. Adds a guard that the record has not changed.
-fn pending(view: &View, write: &mut Write, id: u128) -> Result<Option<Record>> {
+/// Extends `write` to store the state of a pending request, unless it stores one already.
+fn update(write: &mut Write, id: u128, record: &Record, state: &RequestState, now_ms: u64) {
+    if write.written_keys().all(|written| *written != key(id)) {
+        let ttl_ms = record.expires_at_ms.unwrap_or_default().saturating_sub(now_ms).max(GRACE_MS);
+        write.transaction.then.push(put(id, state, ttl_ms));
+    }
+}
+
+/// The state and the record of a request, if it has one. Adds a guard that the record has not changed.
+fn guarded_state(view: &View, write: &mut Write, id: u128) -> Result<Option<(RequestState, Record)>> {
     let record = view.record(&key(id))?;
     write.guards.push(Compare::written_at(key(id), record.as_ref().map_or(0, |record| record.mod_revision)));
-    let Some(record) = record else { return Ok(None) };
-    Ok((decode(view, &record)? == RequestState::Pending).then_some(record))
+    record.map(|record| Ok((decode(view, &record)?, record))).transpose()
 }
 
 fn key(id: u128) -> Key {

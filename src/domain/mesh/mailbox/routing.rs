@@ -110,7 +110,7 @@ impl Route {
             if !is_transit(&record) {
                 return Err(Error::invalid(
                     "claims",
-                    id_of(&message),
+                    message.id(),
                     "must name messages whose destination is another node",
                 ));
             }
@@ -213,10 +213,6 @@ fn size(message: &QueuedMessage, record: &MessageRecord) -> usize {
     message.record.value.len().max(content.len() + record.envelope.bytes())
 }
 
-fn id_of(message: &QueuedMessage) -> String {
-    String::from_utf8_lossy(&message.key.user_bytes()).into_owned()
-}
-
 /// Where a message is in transit.
 #[derive(Clone, Copy)]
 struct Transit<'a> {
@@ -283,7 +279,7 @@ pub(super) fn notify(
     if origin.is_empty() || !arrivals.has_capacity(&origin, u64::MAX)? {
         return Ok(());
     }
-    let id = id_of(message);
+    let id = message.id();
     let from = message.entry.mailbox.clone();
     let content = format!("message {id} for {destination} got no further than {from}: {}", cause.reason());
     let key = message::key(&topics::id_text(xxh3_128_with_seed(id.as_bytes(), view.revision())))?;

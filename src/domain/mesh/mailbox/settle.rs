@@ -22,6 +22,7 @@ use super::{
     entry::{Deliveries, LOST_CLAIM, QueuedMessage, State},
     ordering,
     receive::claimed_by,
+    request,
     send::Outbox,
     settings,
 };
@@ -147,7 +148,7 @@ pub fn changes(transaction: Transaction) -> Result<Write> {
 }
 
 /// Deletes claimed messages, sends mail, and makes `changes`. `now_ms` is the current log time. Errors: `NotFound` if a
-/// claim is lost; those of sending.
+/// claim is lost, or is on a request that has timed out; those of sending.
 pub fn commit(
     view: &View,
     claims: Option<&Claims>,
@@ -159,6 +160,13 @@ pub fn commit(
     let acknowledged = claims.map(|claims| claims.messages(view, now_ms, &mut write)).transpose()?.unwrap_or_default();
     let (sending, receipts) = outbox.decide(view, &acknowledged, now_ms)?;
     let mut write = write.with(sending);
+    for message in &acknowledged {
+        // Mail with the id of an acknowledged message forwards it.
+        write.chosen_ids.remove(&message.key);
+    }
+    if !changes.transaction.then.is_empty() || !outbox.only_forwards() {
+        request::record_effects(view, &mut write, &acknowledged, now_ms)?;
+    }
     delete(view, &mut write, &acknowledged)?;
     Ok((write, receipts))
 }

@@ -15,6 +15,7 @@ use meshstore_api::{
     limits,
     model::{
         Key, Record, keyspace, kind,
+        mail::request_of,
         mesh::{Message, MessageFilter, Page, PageRequest, Stored},
         transaction::{Compare, NumberField, Operation, Put, Relation},
     },
@@ -36,12 +37,15 @@ use crate::{
 pub(super) const TABLE: Table =
     Table { keyspace: keyspace::MESSAGES, kind: kind::MESSAGE, key_field: "id", key_bytes: limits::ID_BYTES };
 
-/// Stores a message; one with the same id is overwritten. Errors: `InvalidArgument`.
+/// Stores a message; one with the same id and [parties](check_overwrites) is overwritten. Errors: `InvalidArgument`.
 pub fn store(message: Message) -> Result<Write> {
     let key = check(&message)?;
     check_inline(&message)?;
     let body = Body::Inline(message.content.clone());
-    Ok(Write::always(vec![Operation::Put { key, put: put(message, body) }]))
+    Ok(Write {
+        chosen_ids: [key.clone()].into(),
+        ..Write::always(vec![Operation::Put { key, put: put(message, body) }])
+    })
 }
 
 /// The record of a message that is stored instead of sent. It loses its subject, which only a publication may set.
@@ -74,8 +78,16 @@ pub(super) fn check(message: &Message) -> Result<Key> {
     let key = TABLE.key(&message.id)?;
     check_name("from", &message.from, limits::ID_BYTES)?;
     check_name("to", &message.to, limits::ID_BYTES)?;
+    if request_of(&message.to).is_some() {
+        return Err(Error::invalid(
+            "to",
+            &message.to,
+            "is the address of a reply: send it as you acknowledge the request",
+        ));
+    }
     check_not_large(message)?;
     envelope::check(&message.envelope)?;
+    envelope::check_reserved(message)?;
     Ok(key)
 }
 
@@ -185,6 +197,46 @@ pub fn check_replaced(view: &View, write: &mut Write, check: impl Fn(&Parties) -
         write.guards.push(not_overwritten(key.clone(), record.map_or(0, |record| record.mod_revision)));
     }
     Ok(())
+}
+
+/// Checks that the ids that a caller chose overwrite only messages between the same parties, and adds guards that this stays so.
+/// Errors: `AlreadyExists`.
+pub fn check_overwrites(view: &View, write: &mut Write) -> Result<()> {
+    for operation in &write.transaction.then {
+        let Operation::Put { key, put } = operation else { continue };
+        if !write.chosen_ids.contains(key) {
+            continue;
+        }
+        let existing = view.record(key)?;
+        if let Some(record) = &existing
+            && !MessageRecord::read(view, key, record)?.has_parties_of(&MessageRecord::of_put(view, key, put)?)
+        {
+            if !has_failed_precondition(view, &write.transaction.compares)? {
+                return Err(Error::already_exists(kind::MESSAGE, String::from_utf8_lossy(&key.user_bytes())));
+            }
+            // The caller may have taken the id from what it read, and must learn that this has changed.
+            write.transaction.compares.push(Compare::Exists { key: key.clone(), exists: false });
+        }
+        write.guards.push(not_overwritten(key.clone(), existing.map_or(0, |record| record.mod_revision)));
+    }
+    Ok(())
+}
+
+/// Whether a condition on a single record is false in a view.
+fn has_failed_precondition(view: &View, compares: &[Compare]) -> Result<bool> {
+    for compare in compares {
+        let holds = match compare {
+            Compare::Exists { key, exists } => view.record(key)?.is_some() == *exists,
+            Compare::Number { key, field, relation, to } => {
+                relation.holds(&view.record(key)?.map_or(0, |record| record.number(*field)), to)
+            }
+            _ => true,
+        };
+        if !holds {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// A guard that holds if the message was not written after this revision, or no longer exists.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use meshstore_api::{
     Error, Result,
     error::Fault,
-    model::{Key, Record, ScopeId, keyspace, mail::Envelope, mesh::LargeContent},
+    model::{Key, Record, ScopeId, keyspace, mail::Envelope, mesh::LargeContent, transaction::Put},
     redact,
 };
 use meshstore_core::{View, view::Source};
@@ -167,6 +167,23 @@ impl MessageRecord {
     /// Decodes the value as it is stored.
     pub(in crate::mesh) fn decode(view: &View, key: &Key, record: &Record) -> Result<Self> {
         Self::decode_value(&record.value).map_err(|error| damaged(view, key, &error))
+    }
+
+    /// Decodes the value that a write is about to store.
+    pub(super) fn of_put(view: &View, key: &Key, put: &Put) -> Result<Self> {
+        Self::decode_value(&put.value).map_err(|error| damaged(view, key, &error))
+    }
+
+    /// Whether both messages have the same sender and receiver: for this hop, and for their whole way.
+    pub(super) fn has_parties_of(&self, other: &Self) -> bool {
+        self.from == other.from
+            && self.to == other.to
+            && self.origin() == other.origin()
+            && self.envelope.destination == other.envelope.destination
+    }
+
+    fn origin(&self) -> &str {
+        if self.envelope.origin.is_empty() { &self.from } else { &self.envelope.origin }
     }
 
     fn decode_value(value: &[u8]) -> Result<Self, DecodeError> {

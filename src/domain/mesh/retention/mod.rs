@@ -1,4 +1,4 @@
-//! Retention of messages: how long and how many are kept. A mailbox may have a rule of its own; all others share a common one.
+//! Retention of messages: how long and how many are kept. Each limit is a mailbox's own, or else the common one.
 //!
 //! A mailbox holds the messages to one receiver. The [age](crate::ages) of a message is the time since it was last
 //! stored. If there are too many messages, the *oldest* are deleted: those with the lowest revision, and among the
@@ -15,17 +15,15 @@ use meshstore_api::{
     Error, Result, limits,
     model::{
         Key, Record, keyspace, kind,
-        mailbox::MailboxSettings,
         mesh::{PageRequest, Retention, Stored},
-        transaction::{Compare, Operation, Put},
-        update_mask::UpdateMask,
+        update_mask::{MailboxSettingsChange, Maskable, UpdateMask},
     },
 };
 use meshstore_core::View;
 
 pub use self::trim::Trim;
 use super::{
-    mailbox::settings,
+    mailbox::settings::{self, Layer, Layers},
     table::{List, Table},
 };
 use crate::{
@@ -36,51 +34,59 @@ use crate::{
 pub(super) const TABLE: Table =
     Table { keyspace: keyspace::RETENTION, kind: kind::RETENTION, key_field: "mailbox", key_bytes: limits::ID_BYTES };
 
-/// Sets the rule of a mailbox and keeps its other settings; an empty name stands for all mailboxes without a rule of their own.
+/// Changes the limits of a mailbox that the mask names, and keeps its other settings. An empty name stands for the common rule.
 /// Errors: `InvalidArgument`.
-pub fn update(view: &View, mailbox: &str, retention: Retention) -> Result<Write> {
-    edit(view, mailbox, retention, &UpdateMask::ALL)
-}
-
-/// Like [`update`], but also keeps the limits that the mask does not name.
 pub fn edit(view: &View, mailbox: &str, retention: Retention, mask: &UpdateMask) -> Result<Write> {
-    let key = key(mailbox)?;
-    let record = view.record(&key)?;
-    let others = record.as_ref().map(|record| settings::decode(view, record)).transpose()?.unwrap_or_default();
-    let retention =
-        mask.merge(&retention, Retention { max_age_ms: others.max_age_ms, max_count: others.max_messages })?;
-    let guards = vec![Compare::written_at(key, record.map_or(0, |record| record.mod_revision))];
-    Ok(Write { guards, ..set_with(mailbox, retention, others)? })
-}
-
-/// Like [`update`], but drops the other settings.
-pub fn set(mailbox: &str, retention: Retention) -> Result<Write> {
-    set_with(mailbox, retention, MailboxSettings::default())
-}
-
-fn set_with(mailbox: &str, retention: Retention, others: MailboxSettings) -> Result<Write> {
-    let key = key(mailbox)?;
-    let Retention { max_age_ms, max_count } = retention;
-    if max_age_ms.is_none() && max_count.is_none() {
+    let mut layers = Layers::read(view, mailbox)?;
+    let rule = retention.masked(mask)?;
+    if rule == Retention::default().into() {
         return Err(Error::invalid("retention", "", "must have a max_age_ms, a max_count, or both"));
     }
+    if rule.max_count.is_some() {
+        // A rule says which messages to keep, so its count drops the others, unless the mailbox is set to refuse senders.
+        let is_chosen = layers.own.change.when_full.or(layers.common.change.when_full).is_some();
+        layers.own.drops_by_rule |= !is_chosen && !settings::refuses(&layers.effective());
+    }
+    let change =
+        MailboxSettingsChange { max_age_ms: rule.max_age_ms, max_messages: rule.max_count, ..Default::default() };
+    layers.own.change = layers.own.change.followed_by(change);
+    let Retention { max_age_ms, max_count } = rule_of(&layers.own);
     check_at_least("retention.max_age_ms", max_age_ms, limits::RETENTION_AGE_MIN_MS)?;
     check_at_least("retention.max_count", max_count, 1)?;
-    let value = settings::encode(&MailboxSettings { max_age_ms, max_messages: max_count, ..others });
-    Ok(Write::always(vec![Operation::Put { key, put: Put::value(value) }]))
+    layers.store(view)
+}
+
+/// Errors: `NotFound` if a mailbox inherits both limits.
+fn check_has_rule(mailbox: &str, Layer { change, .. }: &Layer) -> Result<()> {
+    if change.max_age_ms.is_none() && change.max_messages.is_none() { Err(missing(mailbox)) } else { Ok(()) }
+}
+
+fn rule_of(Layer { change, .. }: &Layer) -> Retention {
+    Retention { max_age_ms: change.max_age_ms.flatten(), max_count: change.max_messages.flatten() }
 }
 
 /// Reads a mailbox's own rule. Errors: `InvalidArgument`, `NotFound`.
 pub fn get(view: &View, mailbox: &str) -> Result<(String, Stored<Retention>)> {
     let record = view.record(&key(mailbox)?)?.ok_or_else(|| missing(mailbox))?;
+    check_has_rule(mailbox, &settings::decode(view, &record)?)?;
     decode(view, mailbox.into(), record)
 }
 
-/// Deletes a mailbox's own rule; `NotFound` if it has none. Errors: `InvalidArgument`.
-pub fn delete(mailbox: &str) -> Result<Write> {
-    let key = key(mailbox)?;
-    let delete = Operation::Delete { key: key.clone() };
-    Ok(Write::if_exists(key, vec![delete], missing(mailbox)))
+/// Deletes a mailbox's own limits, and keeps the other settings that have a value. Errors: `InvalidArgument`; `NotFound` if it has no
+/// limits of its own.
+pub fn delete(view: &View, mailbox: &str) -> Result<Write> {
+    let mut layers = Layers::read(view, mailbox)?;
+    check_has_rule(mailbox, &layers.own)?;
+    let own = &layers.own.change;
+    layers.own.change = MailboxSettingsChange {
+        max_messages: None,
+        when_full: own.when_full,
+        max_age_ms: None,
+        max_deliveries: own.max_deliveries.filter(Option::is_some),
+        claim_ms: own.claim_ms.filter(Option::is_some),
+        dedup_window_ms: own.dedup_window_ms.filter(Option::is_some),
+    };
+    layers.store(view)
 }
 
 /// Requests a page of the rules, in order of the mailboxes' names. Errors: `InvalidArgument`.
@@ -89,8 +95,7 @@ pub fn list(page: &PageRequest) -> Result<List<(String, Stored<Retention>)>> {
 }
 
 fn decode(view: &View, mailbox: String, record: Record) -> Result<(String, Stored<Retention>)> {
-    let MailboxSettings { max_age_ms, max_messages: max_count, .. } = settings::decode(view, &record)?;
-    Ok((mailbox, stored(&record, Retention { max_age_ms, max_count })))
+    Ok((mailbox, stored(&record, rule_of(&settings::decode(view, &record)?))))
 }
 
 pub(super) fn key(mailbox: &str) -> Result<Key> {
@@ -107,7 +112,14 @@ fn missing(mailbox: &str) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use meshstore_api::model::transaction::Operation;
+
     use super::*;
+    use crate::testing::Pairs;
+
+    fn set(mailbox: &str, retention: Retention) -> Result<Write> {
+        edit(&Pairs::default().view(1), mailbox, retention, &UpdateMask::ALL)
+    }
 
     #[test]
     fn a_rule_has_exactly_these_bytes() {

@@ -95,10 +95,12 @@ struct LastChanges {
     rules: u64,
 }
 
-/// A rule and the revision at which it was set.
+/// The limits that apply to a mailbox, and the revisions at which its own and the common settings were set; 0 if there are none.
+#[derive(Clone, Copy)]
 struct Rule {
     retention: Retention,
-    revision: u64,
+    own_revision: u64,
+    common_revision: u64,
 }
 
 /// One pass through all mailboxes.
@@ -224,17 +226,25 @@ impl Pass {
     ) -> Result<Self> {
         let mut rules = BTreeMap::new();
         let mut start = Vec::new();
+        let mut common = settings::Layer::default();
+        let mut common_revision = 0;
         loop {
             let page = view.records(TABLE.scope(), &start, None, RULES_BATCH)?;
             let ended = page.len() < RULES_BATCH;
             for (key, record) in page {
                 start = successor(&key.user_bytes());
                 let name = String::from_utf8_lossy(&key.user_bytes()).into_owned();
-                let settings = settings::decode(view, &record)?;
+                let own = settings::decode(view, &record)?;
+                // The empty name comes first.
+                if name.is_empty() {
+                    common = own.clone();
+                    common_revision = record.mod_revision;
+                }
+                let settings = settings::inherit(&common, &own);
                 // A mailbox that refuses senders drops nothing, even if its limit was lowered.
                 let max_count = settings.max_messages.filter(|_| settings.when_full == WhenFull::DropOldest);
                 let retention = Retention { max_age_ms: settings.max_age_ms, max_count };
-                rules.insert(name, Rule { retention, revision: record.mod_revision });
+                rules.insert(name, Rule { retention, own_revision: record.mod_revision, common_revision });
             }
             if ended {
                 return Ok(Self {
@@ -330,28 +340,24 @@ impl Pass {
         let ages = self.marks.ages(&view, wall_ms)?;
         let Some(common) = self.rules.get("") else {
             let next = self.rules.range(self.from.clone()..).next();
-            return Ok(next.map(|(name, rule)| Mailbox::open(name.clone(), rule, false, view, ages)));
+            return Ok(next.map(|(name, rule)| Mailbox::open(name.clone(), *rule, view, ages)));
         };
         let first = index::by_receiver(&view, &index::mailbox(&self.from).start, None, 1)?;
         let name = first.first().and_then(|entry| index::first_name(&entry.entry_key));
-        Ok(name.map(|name| match self.rules.get(&name) {
-            Some(rule) => Mailbox::open(name, rule, false, view, ages),
-            None => Mailbox::open(name, common, true, view, ages),
+        Ok(name.map(|name| {
+            let rule = self.rules.get(&name).copied().unwrap_or(Rule { own_revision: 0, ..*common });
+            Mailbox::open(name, rule, view, ages)
         }))
     }
 }
 
 impl Mailbox {
-    /// Opens a mailbox for examination. `common` is set if `rule` is the common rule, because the mailbox has none of
-    /// its own.
-    fn open(name: String, rule: &Rule, common: bool, view: View, ages: Ages) -> Self {
-        let own_key = TABLE.scope().key(name.as_bytes());
-        let common_key = TABLE.scope().key(b"");
-        let guards = if common {
-            vec![Compare::written_at(common_key, rule.revision), Compare::Exists { key: own_key, exists: false }]
-        } else {
-            vec![Compare::written_at(own_key, rule.revision)]
-        };
+    /// Opens a mailbox for examination.
+    fn open(name: String, rule: Rule, view: View, ages: Ages) -> Self {
+        let guards = vec![
+            Compare::written_at(TABLE.scope().key(name.as_bytes()), rule.own_revision),
+            Compare::written_at(TABLE.scope().key(b""), rule.common_revision),
+        ];
         let range = index::mailbox(&name);
         Self {
             name,

@@ -208,9 +208,14 @@ impl handlers::Mailbox for Mailbox {
         let mailbox = engine::mailbox_of(&node.local_view()?, &mesh, &from, &to)?;
         let destination = if mailbox.is_empty() { Destination::Service } else { Destination::Mailbox(mailbox) };
         let expires_at = Instant::now() + Duration::from_millis(timeout_ms);
-        let state = RequestCall { node, meshes, request, destination, expires_at }.run(call.caller(None)?).await?;
-        let pending =
-            v1::RequestReplyResponse { revision: node.revision(), leader_id: node.id(), ..Default::default() };
+        let request_call = RequestCall { node, meshes, request: &request, destination, expires_at };
+        let state = request_call.run(call.caller(None)?).await?;
+        let pending = v1::RequestReplyResponse {
+            revision: node.revision(),
+            leader_id: node.id(),
+            had_effects: request.had_effects(&node.local_view()?)?,
+            ..Default::default()
+        };
         Ok(Response::new(match state {
             RequestState::Pending => pending,
             RequestState::TimedOut => v1::RequestReplyResponse { state: State::TimedOut.into(), ..pending },
@@ -297,7 +302,7 @@ impl handlers::Mailbox for Mailbox {
         let (call, v1::ShowMailboxRequest { read, mailbox }) = Call::open(request).await?;
         let node = Arc::clone(&self.node);
         let show = move |view: &View| {
-            let settings = settings::effective(view, &mailbox)?;
+            let settings = settings::shown(view, &mailbox)?;
             Ok((status::status(view, &mailbox, now(&node))?, settings))
         };
         let (header, details) = call.scan(&self.node, &self.searches, read, show).await?;

@@ -7,7 +7,6 @@ use meshstore_api::{
     error::Cause,
     model::{
         OperationResult, Outcome,
-        document::Permission,
         mail::{MailReceipt, MailTransaction, Subscription},
         mailbox::{MailboxSettings, Nack},
         update_mask::UpdateMask,
@@ -22,9 +21,8 @@ use meshstore_domain::{
         send::{self, Outbox, SendContext, TraceContext},
         settings,
         settle::{self, Claims},
-        topics::subscriptions,
+        topics::subscriptions::{self, Subscriber},
     },
-    mesh::message,
 };
 use meshstore_node::Node;
 use meshstore_platform::sabotage::Bug;
@@ -34,6 +32,7 @@ use tokio::time::{Instant, sleep};
 use super::{routing::MeshCache, sabotage};
 use crate::execution::{
     Caller, Decision, DependsOn, Done, change,
+    permissions::{Grantee, Permit},
     results::{Keep, change_with_result},
     transactions::Target,
 };
@@ -105,7 +104,6 @@ where
     let outbox = Outbox::new(field, content.mail, context)?;
     let changes = settle::changes(content.transaction)?;
     wait_for_queues(node, caller.deadline).await?;
-    let permit = caller.permit.clone();
     let is_retry = caller.is_retry();
     let decide = |view: &View| {
         let now_ms = node.log_time_ms();
@@ -113,14 +111,6 @@ where
         let (write, receipts) = match settle::commit(view, claims.as_ref(), &outbox, &changes, now_ms) {
             Err(Error::NotFound { .. }) if Bug::ClaimNotChecked.is_on() => {
                 settle::commit(view, None, &outbox, &Write::default(), now_ms)?
-            }
-            Err(Error::AlreadyExists { kind, name, .. }) => {
-                // A caller with grants for single mailboxes lacks the permission to overwrite it at all.
-                if let Some(permit) = permit.as_ref().filter(|permit| permit.is_for_some_mailboxes()) {
-                    let existing = message::get(view, &name)?.value;
-                    permit.check_message(Permission::Write, &existing.from, &existing.to)?;
-                }
-                return Err(Error::already_exists(kind, name));
             }
             decided => decided?,
         };
@@ -166,12 +156,14 @@ pub(super) async fn purge(node: &Node, caller: Caller, request: &Purge) -> Resul
 pub(super) async fn subscribe(node: &Node, caller: Caller, subscription: &Subscription) -> Result<u64> {
     subscriptions::check(subscription)?;
     wait_for_queues(node, caller.deadline).await?;
+    let grantee = caller.permit.as_ref().and_then(Permit::authenticated);
+    let subscriber = grantee.map(|Grantee { principal, roles }| Subscriber::new(principal, roles));
     let decide = |view: &View| {
         let (_, accounts) = node.accounts(&[subscriptions::SCOPE]);
         let account = accounts.into_iter().flatten().next().unwrap_or_default();
         // The account may be newer than the view, and each revision may have added a subscription.
         let total = account.count.saturating_sub(account.last_revision.saturating_sub(view.revision()));
-        Ok((subscriptions::subscribe(view, subscription, total)?, ()))
+        Ok((subscriptions::subscribe(view, subscription, subscriber.as_ref(), total)?, ()))
     };
     Ok(change_guarded(node, caller, decide).await?.revision)
 }

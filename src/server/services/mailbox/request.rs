@@ -42,7 +42,7 @@ pub(super) enum Destination {
 pub(super) struct RequestCall<'a> {
     pub(super) node: &'a Node,
     pub(super) meshes: &'a MeshCache,
-    pub(super) request: Request,
+    pub(super) request: &'a Request,
     pub(super) destination: Destination,
     pub(super) expires_at: Instant,
 }

@@ -93,7 +93,9 @@ impl Uploads {
         let Some(Frame::Header(mut header)) = frames.next().await? else {
             return Err(Error::invalid("header", "", "must be the first frame of the stream").into());
         };
-        call.require(required_permissions::sender_rule(header.message.as_ref())).await?;
+        for rule in required_permissions::message_rules(header.message.as_ref()) {
+            call.require(rule).await?;
+        }
         let attempt = header.attempt.take();
         call.request_hash = required_permissions::request_hash("StoreLargeMessageRequest", &header);
         let mut assembly = Assembly::begin(UploadHeader::try_from(header)?)?;

@@ -109,7 +109,7 @@ impl handlers::Mesh for Mesh {
         request: Request<v1::DeleteRetentionRequest>,
     ) -> RpcResult<v1::WriteResponse> {
         let (call, v1::DeleteRetentionRequest { attempt, mailbox }) = Call::open(request).await?;
-        call.write(&self.node, attempt, retention::delete(&mailbox)?).await
+        call.change(&self.node, attempt, |view| retention::delete(view, &mailbox)).await
     }
 
     async fn list_retention(

@@ -132,7 +132,9 @@ async fn an_overwrite_moves_the_message_between_lists(client: &Client) {
     let x = format!("{p}x");
     let y = format!("{p}y");
     let id = format!("{p}1");
-    store_each(client, &[message(&id, &x, &x, 1), message(&id, &y, &y, 2)]).await;
+    store_each(client, &[message(&id, &x, &x, 1)]).await;
+    let delivery = client.mailbox(&x).next().await.unwrap();
+    delivery.commit(vec![message(&id, &y, &y, 2).into()], Default::default()).await.unwrap();
     for gone in [from(&x), to(&x), pair(&x, &x), pair(&x, &y), MessageFilter { until: Some(2), ..from(&y) }] {
         assert_eq!(ids(client, &p, gone.clone()).await, [""; 0], "{gone:?}");
     }
@@ -154,6 +156,7 @@ async fn pages_show_one_revision_while_others_write(client: &Client) {
     store_each(client, &[message(&format!("{p}x"), &p, &p, 0), message(&format!("{p}y"), &p, &p, 4)]).await;
     client.messages().delete(&messages[3].id).await.unwrap();
     client.messages().store(Message { content: "changed".into(), ..messages[4].clone() }).await.unwrap();
+    client.messages().delete(&messages[5].id).await.unwrap();
     client.messages().store(message(&messages[5].id, "elsewhere", "elsewhere", 5)).await.unwrap();
     let mut seen = Vec::new();
     loop {

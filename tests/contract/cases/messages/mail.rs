@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use meshstore::{
     Client, Error,
     client::{
-        Delivery, Event, Isolation, Message, MessageFilter, Target, Watched,
-        mailbox::{Mail, MailTransaction, Mailbox, MailboxSettings, Nack},
+        Change, Delivery, Event, Isolation, Message, MessageFilter, Target, Transaction, Watched,
+        mailbox::{Mail, MailTransaction, Mailbox, MailboxSettings, Nack, WhenFull},
     },
     proto::v1::{self, mailbox_client::MailboxClient},
 };
@@ -190,7 +191,7 @@ async fn a_large_message_is_forwarded_without_its_content(client: &Client) {
     assert!(back.envelope().hops == 2 && back.content().await.unwrap() == content);
 }
 
-async fn send_does_not_destroy_a_message_between_others(client: &Client) {
+async fn an_equal_id_overwrites_only_a_message_between_the_same_parties(client: &Client) {
     let [east, west] = [(); 2].map(|()| new_mailbox(client));
     let id = unique("same");
     let message = |from: &str, to: &Mailbox| Mail::new(from, to.name(), from.to_owned()).with_id(&id);
@@ -199,10 +200,52 @@ async fn send_does_not_destroy_a_message_between_others(client: &Client) {
     let refused = mailboxes.commit_mail(vec![Mail::new("west", west.name(), ""), message("west", &west)]).await;
     assert_eq!(refused, Err(Error::already_exists("message", id.clone())));
     assert_eq!((counts(&east).await, counts(&west).await), ([1, 0, 0, 0], [0; 4]));
-    // A sender may overwrite its own messages, and `StoreMessage` may overwrite any message.
-    mailboxes.commit_mail(vec![message("east", &west)]).await.unwrap();
-    client.messages().store(message("west", &east).message).await.unwrap();
-    assert_eq!(contents(&take_all(&east).await), ["west"]);
+    for other in [
+        message("east", &west),
+        message("west", &east),
+        message(east.name(), &west),
+        message("east", &east).with_destination("far"),
+    ] {
+        let exists = Err(Error::already_exists("message", id.clone()));
+        let stored = other.message.clone();
+        assert_eq!(mailboxes.commit_mail(vec![other]).await.map(drop), exists);
+        assert_eq!(client.messages().store(stored.clone()).await.map(drop), exists);
+        let large = Message { content: vec![0; 2 << 20].into(), ..stored.clone() };
+        assert_eq!(client.messages().store_large(large).await.map(drop), exists);
+        let change = Transaction::default().change(Change::StoreMessage(stored));
+        assert_eq!(client.commit(change).await.map(drop), exists);
+    }
+    mailboxes.commit_mail(vec![message("east", &east).with_content("again")]).await.unwrap();
+    assert_eq!(contents(&take_all(&east).await), ["again"]);
+
+    let twice = unique("twice");
+    let both = [&east, &west].map(|to| Mail::new("shop", to.name(), "").with_id(&twice));
+    assert!(mailboxes.commit_mail(Vec::from(both)).await.is_err());
+    assert_missing(client.messages().get(&twice).await, "message", &twice);
+}
+
+async fn a_transaction_that_took_a_used_id_from_stale_data_has_a_conflict(client: &Client) {
+    let next = unique("next");
+    let mailbox = new_mailbox(client);
+    let transactions = [client.begin(), client.begin()];
+    for (transaction, sender) in transactions.iter().zip(["east", "west"]) {
+        assert_eq!(transaction.get_state(&next).await, Ok(None));
+        transaction.store_message(Mail::new(sender, mailbox.name(), sender).with_id(&next).message).unwrap();
+        transaction.put_state(&next, "taken").unwrap();
+    }
+    let [winner, loser] = transactions;
+    winner.commit().await.unwrap();
+    assert!(matches!(loser.commit().await, Err(Error::Conflict(_))));
+    assert_eq!(contents(&take_all(&mailbox).await), ["east"]);
+}
+
+async fn of_concurrent_senders_with_one_id_only_one_succeeds(client: &Client) {
+    let id = unique("contested");
+    let mailbox = new_mailbox(client);
+    let messages = client.messages();
+    let store = |sender: usize| messages.store(Mail::new(sender.to_string(), mailbox.name(), "").with_id(&id).message);
+    let results = join_all((0..16).map(store)).await;
+    assert_eq!(results.iter().filter(|result| result.is_ok()).count(), 1, "{results:?}");
 }
 
 async fn messages_with_one_key_are_handled_in_order(client: &Client) {
@@ -327,7 +370,8 @@ async fn expired_and_dropped_mail_is_counted(client: &Client) {
     assert_eq!(read.status().await.unwrap().discarded.expired, 1);
 
     send(client, &full, &["1", "2", "3", "4", "5"]).await;
-    full.configure(MailboxSettings { max_messages: Some(2), ..MailboxSettings::default() }).await.unwrap();
+    let keep_two = MailboxSettings { max_messages: Some(2), when_full: WhenFull::DropOldest, ..Default::default() };
+    full.configure(keep_two).await.unwrap();
     eventually(async || full.status().await.unwrap().discarded.dropped == 3).await;
     assert_eq!(contents(&take_all(&full).await), ["4", "5"]);
     let totals = client.mailboxes().totals().await.unwrap().unwrap().discarded;
@@ -415,7 +459,9 @@ cases! {
     the_calls_send_and_ack_are_mail_transactions,
     the_trace_context_of_a_sender_travels_with_its_message,
     a_large_message_is_forwarded_without_its_content,
-    send_does_not_destroy_a_message_between_others,
+    an_equal_id_overwrites_only_a_message_between_the_same_parties,
+    of_concurrent_senders_with_one_id_only_one_succeeds,
+    a_transaction_that_took_a_used_id_from_stale_data_has_a_conflict,
     a_mailbox_is_purged_in_every_state,
     bad_mail_is_refused_and_changes_nothing,
 }

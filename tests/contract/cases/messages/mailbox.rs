@@ -245,9 +245,9 @@ async fn a_deduplication_key_outlives_its_message(client: &Client) {
     assert_eq!(counts(&mailbox).await, [2, 0, 0, 0]);
 }
 
-async fn a_full_mailbox_refuses_senders_if_so_configured(client: &Client) {
+async fn a_full_mailbox_refuses_senders(client: &Client) {
     let mailbox = new_mailbox(client);
-    let settings = MailboxSettings { max_messages: Some(5), when_full: WhenFull::Refuse, ..MailboxSettings::default() };
+    let settings = MailboxSettings { max_messages: Some(5), ..MailboxSettings::default() };
     mailbox.configure(settings).await.unwrap();
     let mut senders = JoinSet::new();
     for _ in 0..20 {
@@ -316,7 +316,8 @@ async fn attempts_of_one_receive_that_overlap_get_the_same_message(client: &Clie
 
 async fn a_full_mailbox_drops_the_first_messages_of_a_batch(client: &Client) {
     let mailbox = new_mailbox(client);
-    mailbox.configure(MailboxSettings { max_messages: Some(2), ..MailboxSettings::default() }).await.unwrap();
+    let keep_two = MailboxSettings { max_messages: Some(2), when_full: WhenFull::DropOldest, ..Default::default() };
+    mailbox.configure(keep_two).await.unwrap();
     let numbered = |number| Mail::new("a", mailbox.name(), number).with_id(format!("{}-{number}", mailbox.name()));
     client.mailboxes().commit_mail(["8", "9", "10", "11"].map(numbered).to_vec()).await.unwrap();
     while counts(&mailbox).await[0] > 2 {
@@ -393,7 +394,6 @@ async fn requests_are_checked(client: &Client) {
     let none = MailboxSettings::default();
     for (settings, field) in [
         (MailboxSettings { max_messages: Some(0), ..none }, "settings.max_messages"),
-        (MailboxSettings { when_full: WhenFull::Refuse, ..none }, "settings.max_messages"),
         (MailboxSettings { max_age_ms: Some(999), ..none }, "settings.max_age_ms"),
         (MailboxSettings { max_deliveries: Some(0), ..none }, "settings.max_deliveries"),
         (MailboxSettings { claim_ms: Some(u64::MAX), ..none }, "settings.claim_ms"),
@@ -412,7 +412,7 @@ cases! {
     each_message_goes_to_one_of_many_consumers,
     overwriting_or_deleting_a_message_ends_its_claim,
     a_hop_is_one_transaction,
-    a_full_mailbox_refuses_senders_if_so_configured,
+    a_full_mailbox_refuses_senders,
     a_retry_gets_the_result_of_its_lost_attempt,
     attempts_of_one_receive_that_overlap_get_the_same_message,
     a_full_mailbox_drops_the_first_messages_of_a_batch,

@@ -42,7 +42,7 @@ async fn an_upsert_replaces_all_but_the_creation_metadata(client: &Client) {
     let id = unique("upsert");
     let first = client.messages().store(message(&id, "a", "b", 1)).await.unwrap();
     let before = client.messages().get(&id).await.unwrap();
-    let other = Message { content: "other".into(), ..message(&id, "c", "d", 2) };
+    let other = Message { content: "other".into(), ..message(&id, "a", "b", 2) };
     let second = client.messages().store(other.clone()).await.unwrap();
     let after = client.messages().get(&id).await.unwrap();
     assert_eq!((after.create_revision, after.created_at_ms), (first.revision, before.created_at_ms));

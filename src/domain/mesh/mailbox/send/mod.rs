@@ -11,8 +11,8 @@ use std::{borrow::Cow, collections::BTreeSet};
 use meshstore_api::{
     Error, Result, limits,
     model::{
-        Key, kind,
-        mail::{Envelope, Mail, MailReceipt, SERVICE_HEADER, request_of},
+        Key,
+        mail::{Envelope, Mail, MailReceipt, SERVICE_HEADER, is_store_header, reply_address, request_of},
         mesh::Message,
         service,
         session::Attempt,
@@ -29,19 +29,23 @@ use self::dedup::Deduplication;
 use super::{
     discarded::{Cause, Discards},
     entry::QueuedMessage,
-    envelope, request,
-    topics::{self, subscriptions},
+    envelope, request, settings,
+    topics::{
+        self,
+        subscriptions::{self, Admission},
+    },
 };
 use crate::{
     Write,
     check::{check_count, check_length, check_name, check_range},
     mesh::{
         message::{
-            self, Parties,
+            self,
             record::{Body, ExternalContent, MessageRecord, PUBLICATIONS, describe_single_chunk},
         },
         transaction::locate_error,
     },
+    policy,
     topology::{address, mail_moves},
 };
 
@@ -118,10 +122,12 @@ impl Outbox {
         Ok(Self { field, context, mail })
     }
 
-    /// Prepares the message of a request. Errors: `InvalidArgument`.
+    /// Prepares the message of the request whose id is that of the call. Errors: `InvalidArgument`.
     pub(super) fn of_request(mail: Mail, context: SendContext) -> Result<Self> {
         check_length("mesh", context.mesh.len(), limits::ID_BYTES)?;
-        Ok(Self { field: "request", mail: vec![PreparedMail::new(mail, context.call_id, context.wall_ms)?], context })
+        let mut prepared = PreparedMail::new(mail, context.call_id, context.wall_ms)?;
+        prepared.mail.message.envelope.reply_to = reply_address(context.call_id);
+        Ok(Self { field: "request", mail: vec![prepared], context })
     }
 
     /// This outbox with a receiver for each message to a service. `resolve` returns the name of a node. Errors: those of `resolve`.
@@ -150,6 +156,11 @@ impl Outbox {
         self.mail.iter().any(PreparedMail::is_publication)
     }
 
+    /// Whether all of its mail, if any, forwards acknowledged messages.
+    pub(super) fn only_forwards(&self) -> bool {
+        self.mail.iter().all(|prepared| !prepared.mail.forwards.is_empty())
+    }
+
     /// The receipts of mail that is neither deduplicated nor published. They are the same for every attempt of a call.
     pub fn plain_receipts(&self) -> impl Iterator<Item = MailReceipt> {
         self.mail.iter().map(|prepared| MailReceipt { id: prepared.mail.message.id.clone(), ..MailReceipt::default() })
@@ -158,8 +169,7 @@ impl Outbox {
     /// The write that stores the mail, and a receipt for each item. `acknowledged` are the messages that the same
     /// transaction deletes. `now_ms` is the current log time.
     ///
-    /// Errors: `InvalidArgument`; `AlreadyExists` if an id belongs to a message between other parties; `Refused` for
-    /// too many subscribers.
+    /// Errors: `InvalidArgument`; `Refused` for too many subscribers, or for a reply to a request that is not acknowledged.
     pub(super) fn decide(
         &self,
         view: &View,
@@ -185,6 +195,7 @@ impl Outbox {
         let WriteBuilder { mut write, discards, .. } = sending;
         if self.publishes() {
             write.guards.extend(subscriptions::guards(view));
+            write.guards.push(policy::unchanged(view));
         } else if !self.context.mesh.is_empty() && !self.mail.is_empty() {
             // A receiver may get another address before the write is applied.
             write.guards.push(Compare::unchanged_since(mail_moves::SCOPE, view.revision()));
@@ -196,11 +207,12 @@ impl Outbox {
 
 impl PreparedMail {
     fn new(mut mail: Mail, generated_id: u128, wall_ms: u64) -> Result<Self> {
+        check(&mail)?;
         if !mail.service.is_empty() {
             service::check_name(&mail.service)?;
             mail.message.envelope.headers.insert(SERVICE_HEADER.into(), mail.service.clone());
+            envelope::check_headers(&mail.message.envelope)?;
         }
-        check(&mail)?;
         let has_chosen_id = !mail.message.id.is_empty();
         if !has_chosen_id {
             let keeps_id = !mail.forwards.is_empty() && !mail.replaces_content;
@@ -240,6 +252,7 @@ fn check(mail: &Mail) -> Result<()> {
         forbid(!message.id.is_empty(), "id", "must be empty for a publication; to avoid duplicates, set dedup_key")?;
     }
     message::check_inline(message)?;
+    envelope::check_reserved(message)?;
     check_range("delay_ms", *delay_ms, 0..=limits::DELAY_MAX_MS)?;
     if forwards.is_empty() {
         forbid(*replaces_content, "replaces_content", "may only be set for forwarded mail")?;
@@ -295,6 +308,11 @@ impl WriteBuilder<'_> {
         if let Some(trace) = &self.context.trace {
             envelope::add_trace(&mut record.envelope, trace);
         }
+        let expires_at_ms = record.envelope.expires_at_ms;
+        if mail.delay_ms > 0 && (1..=self.context.wall_ms + mail.delay_ms).contains(&expires_at_ms) {
+            let rule = "must end before the message expires, or it could never be delivered";
+            return Err(Error::invalid("delay_ms", mail.delay_ms.to_string(), rule));
+        }
         if prepared.is_publication() {
             return self.publish(prepared, record);
         }
@@ -303,16 +321,26 @@ impl WriteBuilder<'_> {
             if mail.delay_ms > 0 {
                 return Err(Error::invalid("delay_ms", "", "must not be set for the reply to a request"));
             }
+            request::check_claimed(self.view, request_id, self.acknowledged)?;
             request::reply(self.view, &mut self.write, request_id, record, self.now_ms)?;
             return Ok(receipt);
         }
+        if !self.is_kept_for(&record.to, mail.delay_ms)? {
+            let rule = format!("must be shorter than the max_age of {}, or it could never be delivered", record.to);
+            return Err(Error::invalid("delay_ms", mail.delay_ms.to_string(), rule));
+        }
         let key = message::key(id)?;
         if *has_chosen_id {
-            self.check_may_overwrite(&key, id, from)?;
+            self.write.chosen_ids.insert(key.clone());
         }
         let envelope = record.envelope.clone();
         self.arrivals.add(&mut self.write, key, record, &envelope, mail.delay_ms)?;
         Ok(receipt)
+    }
+
+    /// Whether a mailbox keeps a message beyond the end of its delay.
+    fn is_kept_for(&self, mailbox: &str, delay_ms: u64) -> Result<bool> {
+        Ok(delay_ms == 0 || settings::effective(self.view, mailbox)?.max_age_ms.is_none_or(|age_ms| delay_ms < age_ms))
     }
 
     /// Gives a message the envelope and the content of the one that it forwards. Errors: `InvalidArgument`.
@@ -321,11 +349,17 @@ impl WriteBuilder<'_> {
         let key = message::TABLE.scope().key(mail.forwards.as_bytes());
         let received = self.acknowledged.iter().find(|message| message.key == key);
         let received = received.ok_or_else(|| invalid("must be the id of one of the request's claims"))?;
-        let original = MessageRecord::read(self.view, &received.key, &received.record)?;
+        let mut original = MessageRecord::read(self.view, &received.key, &received.record)?;
+        // The store set these for the receiver that it chose.
+        original.envelope.headers.retain(|name, _| !is_store_header(name));
         record.envelope = envelope::forward(original.envelope, &original.from, &mail.message.envelope)?;
         if mail.replaces_content {
             // The content is no longer what was published.
             record.envelope.subject.clear();
+            // Nobody can put words into the mouth of the origin.
+            if record.body != original.body {
+                record.envelope.origin.clone_from(&record.from);
+            }
             return Ok(());
         }
         if !self.forwarded.insert(&received.key) {
@@ -335,21 +369,7 @@ impl WriteBuilder<'_> {
         Ok(())
     }
 
-    /// Checks that a message with this id, if there is one, is from or to the sender. Errors: `AlreadyExists`.
-    fn check_may_overwrite(&mut self, key: &Key, id: &str, sender: &str) -> Result<()> {
-        if self.acknowledged.iter().any(|message| message.key == *key) {
-            return Ok(());
-        }
-        let existing = self.view.record(key)?;
-        let parties = existing.as_ref().and_then(|record| Parties::of(&record.entries));
-        if parties.is_some_and(|Parties { from, to }| from != sender && to != sender) {
-            return Err(Error::already_exists(kind::MESSAGE, id));
-        }
-        self.write.guards.push(Compare::written_at(key.clone(), existing.map_or(0, |record| record.mod_revision)));
-        Ok(())
-    }
-
-    /// Stores a publication, and a copy for each subscriber that has capacity. Errors: `Refused` if there are too many
+    /// Stores a publication, and a copy for each subscriber that can take it. Errors: `Refused` if there are too many
     /// copies.
     fn publish(
         &mut self,
@@ -367,8 +387,12 @@ impl WriteBuilder<'_> {
         }
         let content = ExternalContent::new(*generated_id, describe_single_chunk(&mail.message.content));
         let mut receipt = MailReceipt { id: mail.message.id.clone(), ..MailReceipt::default() };
-        for (mailbox, max_pending) in subscribers {
-            if !self.arrivals.has_capacity(&mailbox, max_pending)? {
+        for (mailbox, admission) in subscribers {
+            let has_capacity = match admission {
+                Admission::Denied => false,
+                Admission::Below(max_pending) => self.arrivals.has_capacity(&mailbox, max_pending)?,
+            };
+            if !has_capacity || !self.is_kept_for(&mailbox, mail.delay_ms)? {
                 self.discards.count(Cause::Missed, &mailbox);
                 receipt.missed += 1;
                 continue;

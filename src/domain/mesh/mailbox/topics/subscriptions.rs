@@ -2,6 +2,9 @@
 //!
 //! Their keys begin with the pattern, so the keyspace is a trie of tokens. A publication walks it along its own tokens and the
 //! wildcards, and never reads a subscription that does not match.
+//!
+//! A subscription delivers only while its [`Subscriber`] may read the subject. The subscriber is the payload of the subscription's
+//! index entry, which the previous release ignores, so subscribing needs no feature level during a rolling upgrade.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +13,15 @@ use meshstore_api::{
     error::Fault,
     limits,
     model::{
-        Key, Record, ScopeId,
+        Entry, Key, Principal, Record, ScopeId,
+        document::Permission,
+        identity::Roles,
         key::prefix_end,
         keyspace::{self, INDEX_SUBSCRIPTION_MAILBOX},
         kind,
         mail::Subscription,
         mesh::{Page, PageRequest},
+        policy::{Resource, Rule},
         transaction::{Compare, Operation, Put, Relation, ScopeField},
     },
 };
@@ -31,6 +37,7 @@ use crate::{
         mailbox::{check_mailbox, entry},
         message::{self, index},
     },
+    policy,
     topology::mail_moves::{self, MailMove, PendingMove},
 };
 
@@ -47,30 +54,80 @@ struct StoredSubscription {
     moved_at: u64,
 }
 
+/// The caller that made a subscription. Frozen.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Subscriber {
+    principal: String,
+    /// The roles that it had through its groups.
+    roles: Roles,
+}
+
+impl Subscriber {
+    /// A caller with the roles of its groups.
+    pub fn new(principal: &Principal, roles: &Roles) -> Self {
+        Self { principal: principal.to_string(), roles: roles.clone() }
+    }
+
+    fn may(&self, view: &View, needed: &Rule) -> Result<bool> {
+        let principal = self.principal.parse().map_err(|_| damaged(view))?;
+        policy::allows(view, &principal, &self.roles, needed)
+    }
+}
+
+/// Whether a subscribed mailbox gets a publication. The greatest admission of its subscriptions counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::mesh::mailbox) enum Admission {
+    /// The subscriber may no longer read the subject.
+    Denied,
+    /// While the mailbox has fewer than this many messages.
+    Below(u64),
+}
+
+fn damaged(view: &View) -> Error {
+    view.fault(Fault::new("a subscription is damaged"))
+}
+
 /// A subscription that was read.
 struct LoadedSubscription {
     key: Key,
     subscription: Subscription,
+    /// `None` if it was made without authentication, or by a release that did not record it.
+    subscriber: Option<Subscriber>,
     /// The revision since which the subscriber has had this mailbox.
     since: u64,
 }
 
 impl LoadedSubscription {
     fn decode(view: &View, key: Key, record: &Record) -> Result<Self> {
-        let damaged = || view.fault(Fault::new("a subscription is damaged"));
-        let name = String::from_utf8(key.user_bytes().into()).map_err(|_| damaged())?;
-        let (subject, mailbox) = name.split_once(END_OF_PATTERN).ok_or_else(damaged)?;
+        let name = String::from_utf8(key.user_bytes().into()).map_err(|_| damaged(view))?;
+        let (subject, mailbox) = name.split_once(END_OF_PATTERN).ok_or_else(|| damaged(view))?;
         let StoredSubscription { max_pending, moved_at } =
-            codec::decode_payload(&record.value).map_err(|_| damaged())?;
+            codec::decode_payload(&record.value).map_err(|_| damaged(view))?;
+        let payload = record.entries.iter().map(|entry| &entry.payload).find(|payload| !payload.is_empty());
+        let subscriber =
+            payload.map(|payload| codec::decode_payload(payload)).transpose().map_err(|_| damaged(view))?;
         let subscription = Subscription::new(mailbox, subject)
             .with_max_pending(max_pending)
             .with_lease(lease::of_record(record).unwrap_or_default());
-        Ok(Self { key, subscription, since: if moved_at == 0 { record.mod_revision } else { moved_at } })
+        Ok(Self { key, subscription, subscriber, since: if moved_at == 0 { record.mod_revision } else { moved_at } })
     }
 
     fn read(view: &View, key: Key) -> Result<Self> {
         let record = message::indexed(view, &key)?;
         Self::decode(view, key, &record)
+    }
+
+    /// Its admission for a publication, which `needed` allows to read.
+    fn admission(&self, view: &View, needed: &Rule) -> Result<Admission> {
+        if let Some(subscriber) = &self.subscriber
+            && !subscriber.may(view, needed)?
+        {
+            return Ok(Admission::Denied);
+        }
+        Ok(match self.subscription.max_pending {
+            0 => Admission::Below(limits::SUBSCRIPTION_PENDING_DEFAULT),
+            max_pending => Admission::Below(max_pending),
+        })
     }
 
     /// The mailbox in which its mail belongs once these moves are finished; `None` if its node was removed.
@@ -91,10 +148,14 @@ fn key(mailbox: &str, pattern: &str) -> Key {
     SCOPE.key(format!("{pattern}{END_OF_PATTERN}{mailbox}").as_bytes())
 }
 
-fn put(subscription: &Subscription, moved_at: u64) -> Operation {
+fn put(subscription: &Subscription, subscriber: Option<&Subscriber>, moved_at: u64) -> Operation {
     let Subscription { mailbox, subject, lease, max_pending, .. } = subscription;
+    let payload = subscriber.map(codec::encode_payload).unwrap_or_default().into();
     let put = Put {
-        entries: vec![index::plain_entry(INDEX_SUBSCRIPTION_MAILBOX, index::names_key(&[mailbox]))],
+        entries: vec![Entry {
+            payload,
+            ..index::plain_entry(INDEX_SUBSCRIPTION_MAILBOX, index::names_key(&[mailbox]))
+        }],
         references: (*lease != 0).then(|| lease::reference(*lease)).into_iter().collect(),
         ..Put::value(codec::encode_payload(&StoredSubscription { max_pending: *max_pending, moved_at }))
     };
@@ -115,7 +176,12 @@ pub fn check(subscription: &Subscription) -> Result<()> {
 /// Creates or replaces a subscription. `total` is a lower bound on the total number of subscriptions in the view.
 ///
 /// Errors: `InvalidArgument`; `NotFound` for the lease; `Refused` if there are too many.
-pub fn subscribe(view: &View, subscription: &Subscription, total: u64) -> Result<Write> {
+pub fn subscribe(
+    view: &View,
+    subscription: &Subscription,
+    subscriber: Option<&Subscriber>,
+    total: u64,
+) -> Result<Write> {
     check(subscription)?;
     let Subscription { mailbox, subject, lease, .. } = subscription;
     let own_key = key(mailbox, subject);
@@ -130,7 +196,7 @@ pub fn subscribe(view: &View, subscription: &Subscription, total: u64) -> Result
         let to = total + headroom as u64;
         Result::<_>::Ok(Compare::Scope { scope: SCOPE, field: ScopeField::Count, relation: Relation::LessOrEqual, to })
     };
-    let mut write = Write::always(vec![put(subscription, 0)]);
+    let mut write = Write::always(vec![put(subscription, subscriber, 0)]);
     write.guards.push(guard_limit(format!("the mailbox {mailbox}"), keys_of(view, mailbox)?)?);
     if *lease != 0 {
         lease::check_exists(view, *lease)?;
@@ -173,7 +239,8 @@ pub(in crate::mesh::mailbox) fn transfer(
 ) -> Result<()> {
     for key in keys_of(view, from)? {
         let record = message::indexed(view, &key)?;
-        let LoadedSubscription { key, mut subscription, since } = LoadedSubscription::decode(view, key, &record)?;
+        let LoadedSubscription { key, mut subscription, subscriber, since } =
+            LoadedSubscription::decode(view, key, &record)?;
         if subscription.lease != 0 || since > revision {
             continue;
         }
@@ -181,27 +248,25 @@ pub(in crate::mesh::mailbox) fn transfer(
         write.transaction.then.push(Operation::Delete { key });
         if let Transfer::MoveTo(to) = action {
             subscription.mailbox = to.into();
-            write.transaction.then.push(put(&subscription, revision));
+            write.transaction.then.push(put(&subscription, subscriber.as_ref(), revision));
         }
     }
     Ok(())
 }
 
-/// The mailboxes that subscribe to a subject, each with the queue length at which it starts to miss publications. The
-/// search may stop early once it has found more subscribers than a publication may have.
-pub(in crate::mesh::mailbox) fn subscribers(view: &View, subject: &str) -> Result<BTreeMap<String, u64>> {
+/// The mailboxes that subscribe to a subject, each with its admission. The search may stop early
+/// once it has found more subscribers than a publication may have.
+pub(in crate::mesh::mailbox) fn subscribers(view: &View, subject: &str) -> Result<BTreeMap<String, Admission>> {
     let moves = mail_moves::pending(view)?;
+    let needed = Rule { permission: Permission::Read, resource: Resource::subjects(subject) };
     let mut subscribers = BTreeMap::new();
     for pattern in candidate_patterns(view, subject)? {
         for (key, record) in with_prefix(view, &format!("{pattern}{END_OF_PATTERN}"), limits::PUBLISHED_COPIES + 1)? {
             let found = LoadedSubscription::decode(view, key, &record)?;
-            let max_pending = match found.subscription.max_pending {
-                0 => limits::SUBSCRIPTION_PENDING_DEFAULT,
-                max_pending => max_pending,
-            };
+            let admission = found.admission(view, &needed)?;
             if let Some(mailbox) = found.mailbox_after(&moves) {
-                let greatest = subscribers.entry(mailbox).or_default();
-                *greatest = max_pending.max(*greatest);
+                let greatest = subscribers.entry(mailbox).or_insert(admission);
+                *greatest = admission.max(*greatest);
             }
         }
         if subscribers.len() > limits::PUBLISHED_COPIES {
@@ -235,7 +300,7 @@ fn candidate_patterns(view: &View, subject: &str) -> Result<Vec<String>> {
 }
 
 fn with_prefix(view: &View, prefix: &str, limit: usize) -> Result<Vec<(Key, Record)>> {
-    view.records_without_entries(SCOPE, prefix.as_bytes(), prefix_end(prefix.as_bytes()).as_deref(), limit)
+    view.records(SCOPE, prefix.as_bytes(), prefix_end(prefix.as_bytes()).as_deref(), limit)
 }
 
 /// A request for a page of subscriptions, ordered by mailbox and subject.
@@ -284,9 +349,18 @@ mod tests {
 
     #[test]
     fn a_subscription_has_exactly_these_bytes() {
-        let Operation::Put { key, put } = put(&Subscription::new("m", "a.*").with_max_pending(7), 9) else { panic!() };
+        let Operation::Put { key, put } = put(&Subscription::new("m", "a.*").with_max_pending(7), None, 9) else {
+            panic!()
+        };
         assert_eq!((key.as_bytes().as_ref(), put.value.as_ref()), (&b"\x55\0\0\0\0a.*\0m"[..], &[7, 9][..]));
         assert_eq!((put.entries[0].scope, put.entries[0].key.as_ref()), (12, &b"m\0\x01"[..]));
+    }
+
+    #[test]
+    fn a_subscriber_has_exactly_these_bytes() {
+        let subscriber = Subscriber::new(&Principal::Person("a".into()), &["r".to_owned()].into());
+        let Operation::Put { put, .. } = put(&Subscription::new("m", "a"), Some(&subscriber), 0) else { panic!() };
+        assert_eq!(put.entries[0].payload.as_ref(), b"\x08person/a\x01\x01r");
     }
 
     fn matches(pattern: &[&str], subject: &[&str]) -> bool {
@@ -313,7 +387,7 @@ mod tests {
             let mut expected = std::collections::BTreeSet::new();
             for (mailbox, pattern) in patterns {
                 let subscription = Subscription::new(mailbox.to_string(), pattern.join("."));
-                let Ok(write) = subscribe(&pairs.view(1), &subscription, 0) else { continue };
+                let Ok(write) = subscribe(&pairs.view(1), &subscription, None, 0) else { continue };
                 pairs.put(write);
                 expected.extend(matches(&pattern, &subject).then_some(subscription.mailbox));
             }

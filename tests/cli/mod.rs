@@ -1,4 +1,5 @@
 //! Tests of commands that need no node.
 
 mod command;
+pub mod reference;
 mod security;

@@ -1,4 +1,4 @@
-//! Runs every command that the tutorial, `docs/reference/cli/*.md` and `docs/guides/http.md` show, on a new cluster for each page,
+//! Runs every command that the tutorial, `tests/transcripts/*.md` and `docs/guides/http.md` show, on a new cluster for each page,
 //! and compares the output with the page.
 //!
 //! In a `console` block, a line that begins with `$ ` is given to a shell (`> ` continues it). The lines after it are the
@@ -23,6 +23,8 @@ use meshstore_test_support::{
     processes::{Cluster, Settings, binary},
 };
 use regex::Regex;
+
+use crate::cli::reference::Help;
 
 /// Patterns for values that differ from run to run, and the words that replace them.
 const DIFFERENT: [(&str, &str); 33] = [
@@ -62,7 +64,7 @@ const DIFFERENT: [(&str, &str); 33] = [
 ];
 
 fn transcripts() -> Vec<PathBuf> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/cli");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/transcripts");
     let mut found: Vec<_> = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     found.sort();
     if has_program("curl") {
@@ -201,27 +203,13 @@ async fn the_tutorial_works() {
     check_page(&Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/start/tutorial.md")).await;
 }
 
-/// All commands without subcommands, from the output of `--help`.
-fn leaf_commands(path: &str) -> Vec<String> {
-    let arguments = path.split_whitespace().chain(["--help"]);
-    let output = Command::new(binary()).args(arguments).env("COLUMNS", "200").output().unwrap();
-    let help = String::from_utf8(output.stdout).unwrap();
-    let Some((_, listed)) = help.split_once("\nCommands:\n") else { return vec![path.trim().to_owned()] };
-    let listed = listed.lines().take_while(|line| line.is_empty() || line.starts_with(' '));
-    let names = listed.filter(|line| line.starts_with("  ") && !line.starts_with("   "));
-    names
-        .filter_map(|line| line.split_whitespace().next())
-        .flat_map(|name| leaf_commands(&format!("{path} {name}")))
-        .collect()
-}
-
 #[test]
 fn every_command_is_in_a_transcript() {
-    let mut missing: BTreeSet<String> = leaf_commands("").into_iter().collect();
+    let mut missing: BTreeSet<String> = Help::of("").leaves().into_iter().map(|help| help.path).collect();
     assert!(missing.len() > 40, "{missing:?}");
     for path in transcripts() {
         let text = fs::read_to_string(&path).unwrap();
         missing.retain(|command| !text.contains(&format!("meshstore {command}")));
     }
-    assert!(missing.is_empty(), "no transcript in docs/reference/cli shows: {missing:?}");
+    assert!(missing.is_empty(), "no transcript in tests/transcripts shows: {missing:?}");
 }

@@ -23,6 +23,13 @@ fn pipes(home: &Path) -> String {
     format!("--vgdb-prefix={}/pipe", home.display())
 }
 
+/// A method of a type, with any generic arguments, whether inherent or of a trait.
+#[derive(Clone, Copy)]
+pub struct Method {
+    pub type_path: &'static str,
+    pub name: &'static str,
+}
+
 /// The instructions that a process has executed.
 pub struct Executed {
     pub instructions: u64,
@@ -32,11 +39,14 @@ pub struct Executed {
 }
 
 impl Executed {
-    /// The instructions executed by the function whose name ends with `function`, including its callees.
-    pub fn within(&self, function: &str) -> u64 {
+    /// The instructions executed by a method, including its callees.
+    pub fn within(&self, method: Method) -> u64 {
+        // A symbol reads `<path::Type<Arguments> as Trait>::name`.
+        let start = format!("cfn=<{}", method.type_path);
+        let end = format!(">::{}", method.name);
         let lines: Vec<&str> = self.profile.lines().collect();
         // A call is three lines: the callee, the number of calls, and a position followed by their cost.
-        let calls = lines.windows(3).filter(|call| call[0].starts_with("cfn=") && call[0].ends_with(function));
+        let calls = lines.windows(3).filter(|call| call[0].starts_with(&start) && call[0].ends_with(&end));
         calls.filter_map(|call| call[2].split_once(' ')?.1.parse::<u64>().ok()).sum()
     }
 }

@@ -19,7 +19,7 @@ use tokio::time::sleep;
 
 use crate::{
     Shared,
-    callgrind::{Counter, Executed},
+    callgrind::{Counter, Executed, Method},
     load::{Generator, Op},
     report,
     systems::{Client, Kind, Setup, System},
@@ -34,11 +34,11 @@ const IDLE_TIME: Duration = Duration::from_secs(4);
 /// Long enough that no flush happens during a measurement.
 const FLUSH_AFTER_S: u64 = 3_600;
 /// The tasks of an HTTP/2 server: one for each connection, and one for each request.
-const SERVE_FUNCTIONS: [&str; 2] = [
-    "server::conn::http2::Connection<I,S,E> as core::future::future::Future>::poll",
-    "server::H2Stream<F,B,Ex> as core::future::future::Future>::poll",
+const SERVE_METHODS: [Method; 2] = [
+    Method { type_path: "hyper::server::conn::http2::Connection", name: "poll" },
+    Method { type_path: "hyper::proto::h2::server::H2Stream", name: "poll" },
 ];
-const APPLY_FUNCTION: &str = "Machine::apply_entry";
+const APPLY_METHOD: Method = Method { type_path: "meshstore_raft::state_machine::Machine", name: "apply_entry" };
 
 /// Which requests, and their budgets.
 #[derive(Debug, clap::Args)]
@@ -198,12 +198,12 @@ async fn count(shared: &Shared, plan: &Instructions, case: Case) -> Result<Count
     let per_request =
         |node: usize, part: &dyn Fn(&Executed) -> u64| loaded_less_idle(&loaded[node], &idle[node], part) / requests;
     let total = |node| per_request(node, &|executed| executed.instructions);
-    let within = |function: &str, is_expected: bool| {
-        let is_missing = is_expected && loaded[leader].within(function) == 0;
-        (!is_missing).then(|| per_request(leader, &|executed| executed.within(function)))
+    let within = |method: Method, is_expected: bool| {
+        let is_missing = is_expected && loaded[leader].within(method) == 0;
+        (!is_missing).then(|| per_request(leader, &|executed| executed.within(method)))
     };
-    let serve = SERVE_FUNCTIONS.iter().map(|function| within(function, true)).sum();
-    let apply = within(APPLY_FUNCTION, matches!(case.op(), Op::Put | Op::Insert));
+    let serve = SERVE_METHODS.into_iter().map(|method| within(method, true)).sum();
+    let apply = within(APPLY_METHOD, matches!(case.op(), Op::Put | Op::Insert));
     let followers: Vec<f64> = (0..loaded.len()).filter(|node| *node != leader).map(total).collect();
     Ok(Count { leader: total(leader), serve, apply, follower: followers.iter().sum::<f64>() / followers.len() as f64 })
 }

@@ -28,6 +28,7 @@ use meshstore_core::{
 use super::{
     BATCH_BYTES,
     entry::{self, QueueEntry, QueuedMessage, State},
+    moves,
 };
 use crate::{
     Write,
@@ -79,7 +80,7 @@ pub(super) fn block(view: &View, write: &mut Write, message: &QueuedMessage, hea
 /// Whether a message can arrive blocked. If so, guards the write by the state of its predecessor.
 ///
 /// That is safe if the predecessor is not claimed: whoever acknowledges the predecessor later will see the new message.
-/// An acknowledgement that is already in flight would not.
+/// An acknowledgement that is already in flight would not, and neither would a step of a move.
 pub(super) fn arrives_blocked(view: &View, write: &mut Write, key: &Key, arriving: &QueueEntry) -> Result<bool> {
     // An open transaction would depend on the predecessor until its commit.
     if view.is_uncommitted() {
@@ -88,7 +89,7 @@ pub(super) fn arrives_blocked(view: &View, write: &mut Write, key: &Key, arrivin
     let last = last(view, &arriving.mailbox, &arriving.ordering_key)?;
     let Some(last) = last.filter(|last| last.record_key != *key) else { return Ok(false) };
     let predecessor = QueuedMessage::at(view, &last)?;
-    if matches!(predecessor.entry.state, State::Claimed { .. }) {
+    if matches!(predecessor.entry.state, State::Claimed { .. }) || moves::concern(view, &arriving.mailbox)? {
         return Ok(false);
     }
     predecessor.guard(write);

@@ -9,7 +9,7 @@ use meshstore::{
         mailbox::{Mail, MailReceipt},
     },
 };
-use meshstore_test_support::nodes::Nodes;
+use meshstore_test_support::{nodes::Nodes, processes::until};
 
 use super::{cases::invalid_field, mailboxes::assert_denied};
 
@@ -135,9 +135,7 @@ async fn a_subscription_delivers_only_while_its_principal_may_read_the_subject()
     site.grant("read messages:subject/payroll.march", None).await;
     assert_eq!(publish(&site.admin).await, (2, 0));
     site.grant("read messages:subject/payroll.march", Some(Duration::from_secs(1))).await;
-    while publish(&site.admin).await != (1, 1) {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    until("the grant to expire", async || (publish(&site.admin).await == (1, 1)).then_some(())).await;
 
     let Site { nodes, admin, billing } = site;
     drop(billing);

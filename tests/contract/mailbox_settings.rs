@@ -10,7 +10,7 @@ use meshstore::{
     },
     proto::v1::{self, mailbox_client::MailboxClient},
 };
-use meshstore_test_support::nodes::Nodes;
+use meshstore_test_support::{nodes::Nodes, processes::until};
 
 use super::{
     cases::{invalid_field, leader},
@@ -40,9 +40,8 @@ async fn flood(client: &Client, mailbox: &str) -> usize {
 }
 
 async fn wait_for_depth(client: &Client, mailbox: &str, depth: u64) {
-    while client.mailbox(mailbox).status().await.unwrap().depth() != depth {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let has_depth = async || (client.mailbox(mailbox).status().await.unwrap().depth() == depth).then_some(());
+    until(&format!("{mailbox} to have {depth} messages"), has_depth).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -174,7 +174,7 @@ pub mod client {
         pub use meshstore_client::mailbox::{
             Claim, Committed, Consumer, DeadLetter, DiscardedMail, Envelope, Mail, MailReceipt, MailTransaction,
             Mailbox, MailboxActivity, MailboxSettings, MailboxSettingsChange, MailboxStatus, MailboxTotals, Mailboxes,
-            Nack, Recipient, Reply, Subscription, WhenFull,
+            MessageFate, MessageHop, MessageTrace, Nack, Recipient, Reply, Subscription, WhenFull,
         };
 
         /// Another name for [`Mail`].

@@ -1,7 +1,7 @@
 //! Fuzzes changes to the mesh topology. A case is a script of requests, clock advances and reads.
 //!
 //! Invariants: a refused request changes nothing; each change is in the history once, with its real effect on each item; the
-//! topology is consistent, and every earlier revision can be restored; applying an exported mesh changes nothing; everything
+//! topology is consistent, and a mesh can be restored to every earlier revision; applying an exported mesh changes nothing; everything
 //! survives encoding and decoding; and a change decided on outdated state has no effect.
 
 mod choose;
@@ -17,7 +17,8 @@ use meshstore_api::{
         mesh::PageRequest,
         proposal::Action,
         topology::{
-            Applied, Cause, Change, Edit, HistoryEntry, Item, ItemKind, KeepExisting, MeshTopology, Pending, Selector,
+            Applied, Cause, Change, Edit, HistoryEntry, Item, ItemKind, KeepExisting, Mesh, MeshTopology, Pending,
+            Selector,
         },
     },
     proto,
@@ -207,9 +208,12 @@ impl Case {
                 assert!(answer.is_ok() || !meant || self.is_overdue() || request.note().is_err(), "{answer:?}");
             }
             Request::Rollback(v1::RollbackRequest { revision: to, .. }) => {
-                let different = *to <= revision && (waiting.is_some() || self.past(*to) != self.items);
+                let differs =
+                    |with_regions| restorable(&self.past(*to), with_regions) != restorable(&self.items, with_regions);
                 match answer {
-                    Ok(changes) => assert!(*to <= revision && changes == different, "{request:?}"),
+                    Ok(true) => assert!(*to <= revision && (waiting.is_some() || differs(true)), "{request:?}"),
+                    Ok(false) => assert!(*to <= revision && waiting.is_none() && !differs(false), "{request:?}"),
+                    Err(Error::Refused(reason)) => assert!(reason.contains("a rollback changes one"), "{reason}"),
                     Err(_) => assert!(*to > revision || request.note().is_err(), "{request:?}: {answer:?}"),
                 }
             }
@@ -251,10 +255,16 @@ impl Case {
         let change = Change { author: note.author, reason: note.reason, cause: cause.clone(), edits: expected.clone() };
         self.entries.push(HistoryEntry { revision, at_ms: self.replica.wall_ms, change });
         self.count(revision, &expected);
-        self.count(revision, &readdressed(&view, &items, &expected));
         sound(&items);
         match cause {
-            Cause::Rollback(to) | Cause::Unconfirmed(to) => assert_eq!(items, self.past(to), "{to} is not as it was"),
+            Cause::Rollback(to) | Cause::Unconfirmed(to) => {
+                let with_regions = cause == Cause::Unconfirmed(to);
+                assert_eq!(
+                    restorable(&items, with_regions),
+                    restorable(&self.past(to), with_regions),
+                    "{to} is not as it was"
+                );
+            }
             Cause::Confirm(_) => assert_eq!(items, self.items),
             Cause::Edit | Cause::Apply | Cause::ApplyUnconfirmed(_) => assert_ne!(items, self.items),
         }
@@ -538,9 +548,7 @@ impl Case {
         match (kind, found) {
             // Several nodes may share a name, and it need not be the address of any of them.
             (ItemKind::Node, None) => {}
-            (ItemKind::Node, Some(node)) => {
-                assert!(name.ends_with(node.name().expect("a name")) && self.items.get(node.id()) == Some(&node));
-            }
+            (ItemKind::Node, Some(node)) => assert_eq!(self.items.get(node.id()), Some(&node)),
             (_, found) => assert_eq!(found.as_ref(), named),
         }
     }
@@ -676,16 +684,12 @@ fn raw(input: &mut Input<'_>) {
     }
 }
 
-/// The nodes that are rewritten although no edit names them, because their address contains the name of a renamed mesh.
-fn readdressed(view: &View, items: &Items, edits: &[Edit]) -> Vec<Edit> {
-    let edit_of = |id: &str| edits.iter().find(|edit| edit.item().is_some_and(|item| item.id() == id));
-    let is_renamed = |edit: &Edit| edit.before.as_ref().map(Item::name) != edit.after.as_ref().map(Item::name);
-    let is_readdressed = |item: &&Item| {
-        let Item::Node(node) = item else { return false };
-        let has_bare_address =
-            read::by_name(view, ItemKind::Node, &node.name).is_ok_and(|found| found.value.id() == node.id);
-        !has_bare_address && edit_of(&node.id).is_none() && edit_of(&node.mesh_id).is_some_and(is_renamed)
+/// The items without their join keys, which no rollback restores. It keeps regions only `with_regions`, since other meshes may use them.
+fn restorable(items: &Items, with_regions: bool) -> Vec<Item> {
+    let kept = items.values().filter(|item| with_regions || item.kind() != ItemKind::Region).cloned();
+    let without_key = |item| match item {
+        Item::Mesh(mesh) => Item::Mesh(Mesh { join_key_hash: None, ..mesh }),
+        other => other,
     };
-    let unchanged = |item: &Item| Edit { before: Some(item.clone()), after: Some(item.clone()) };
-    items.values().filter(is_readdressed).map(unchanged).collect()
+    kept.map(without_key).collect()
 }

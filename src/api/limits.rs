@@ -39,6 +39,12 @@ pub const MESSAGE_HEADER_BYTES: usize = 8 << 10;
 pub const HOP_LIMIT_DEFAULT: u32 = 64;
 /// Most tokens of a subject.
 pub const SUBJECT_TOKENS: usize = 16;
+/// How many discarded messages stay on record.
+pub const DISCARD_RECORDS: u64 = 100_000;
+/// For how long the subscriptions and the routed mail of a removed node wait for a rollback, in milliseconds.
+pub const SUSPENSION_MS: u64 = 86_400_000;
+/// Most mailboxes that have metrics of their own.
+pub const METERED_MAILBOXES: usize = 100;
 /// Most subscriptions of one mailbox, and of one lease.
 pub const SUBSCRIPTIONS: usize = 256;
 /// Default number of pending messages at which a mailbox starts to miss publications. A subscription can override it.

@@ -3,7 +3,7 @@
 //! Each key references the engine that advertises the service. So it is deleted in the transaction that ends the
 //! presence, and keys that other writers put in the same zone are never touched.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meshstore_api::{
     Result, limits,
@@ -27,6 +27,8 @@ use crate::{NAMESPACE, history};
 const TTL_S: u32 = 1;
 /// No further node is added to a transaction once it has this many operations.
 const BATCH_OPERATIONS: usize = 256;
+/// The label that CoreDNS takes for a wildcard, besides `*`.
+const WILDCARD: &str = "any";
 /// The principal that is recorded as the writer of the keys.
 const PRINCIPAL: &str = "node";
 
@@ -39,9 +41,11 @@ pub fn reconcile(view: &View, meshes: &Meshes, zone: Option<&str>) -> Result<Wri
     let namespace = Raw::open(view, NAMESPACE)?;
     let mut guards = Vec::new();
     let mut operations = Vec::new();
+    let mut taken = BTreeSet::from([WILDCARD.to_owned()]);
     for mesh in meshes.iter() {
+        let mesh_label = unique_label(&mesh.name, &mut taken);
         for (node, services) in mesh.advertised() {
-            let record = |service: &Service| Some((key(zone?, &mesh.name, service, node), value(service, node)));
+            let record = |service: &Service| Some((key(zone?, &mesh_label, service, node), value(service, node)));
             let changes = changes(view, &namespace, &node.id, services.iter().filter_map(record).collect())?;
             if !changes.is_empty() && operations.len() < BATCH_OPERATIONS {
                 guards.push(Compare::Exists { key: engine::reference(&node.id).key, exists: true });
@@ -86,13 +90,26 @@ fn changes(
 
 /// The key for `NODE-ID.SERVICE.MESH.ZONE`. It uses the node's id because, unlike node names, ids remain unique when
 /// converted to DNS labels.
-fn key(zone: &str, mesh: &str, service: &Service, node: &Node) -> Vec<u8> {
+fn key(zone: &str, mesh_label: &str, service: &Service, node: &Node) -> Vec<u8> {
     let zone: Vec<&str> = zone.rsplit('.').collect();
-    format!("/skydns/{}/{}/{}/{}", zone.join("/"), label(mesh), service.name, label(&node.id)).into()
+    format!("/skydns/{}/{}/{}/{}", zone.join("/"), mesh_label, service.name, label(&node.id)).into()
 }
 
 fn value(service: &Service, node: &Node) -> String {
     json!({ "host": node.ip_address, "port": service.port, "ttl": TTL_S }).to_string()
+}
+
+/// The label of a mesh. If an older mesh has it, it ends with a hash of the name.
+fn unique_label(mesh: &str, taken: &mut BTreeSet<String>) -> String {
+    let plain = label(mesh);
+    let mut candidate = plain.clone();
+    let mut hash = crc32c::crc32c(mesh.as_bytes());
+    while !taken.insert(candidate.clone()) {
+        let suffix = format!("-{hash:08x}");
+        candidate = plain.chars().take(limits::SERVICE_NAME_BYTES - suffix.len()).chain(suffix.chars()).collect();
+        hash = hash.wrapping_add(1);
+    }
+    candidate
 }
 
 /// Converts a name to a DNS label: truncated, in lower case, and with `-` in place of each invalid character.
@@ -100,4 +117,20 @@ fn label(name: &str) -> String {
     let convert =
         |character: char| if character.is_ascii_alphanumeric() { character.to_ascii_lowercase() } else { '-' };
     name.chars().take(limits::SERVICE_NAME_BYTES).map(convert).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_two_meshes_have_one_label_and_none_has_the_wildcard() {
+        let mut taken = BTreeSet::from([WILDCARD.to_owned()]);
+        let long = "x".repeat(70);
+        let names = ["Shop", "shop", "eu_west", "eu-west", "東京", "大阪", "Any", &long, &format!("{long}y")];
+        let labels = names.map(|name| unique_label(name, &mut taken));
+        assert_eq!([&*labels[0], &*labels[2]], ["shop", "eu-west"]);
+        assert_eq!(BTreeSet::from_iter(&labels).len(), names.len());
+        assert!(labels.iter().all(|label| label != WILDCARD && label.len() <= limits::SERVICE_NAME_BYTES));
+    }
 }

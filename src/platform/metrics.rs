@@ -84,6 +84,11 @@ pub fn resident_bytes() -> Option<u64> {
     crate::os::resident_bytes()
 }
 
+/// A label whose value may be any text.
+pub fn label(name: &str, value: &str) -> String {
+    format!("{name}=\"{}\"", value.replace('\\', r"\\").replace('"', r#"\""#).replace('\n', r"\n"))
+}
+
 /// Builds a text in Prometheus' format. Names are given without `meshstore_`, which is added to all of them.
 #[derive(Debug, Default)]
 pub struct Text(String);

@@ -57,6 +57,14 @@ pub enum Bug {
     SettingsNotRefreshed,
     /// A transaction guards a range of an index only up to the last entry that it has read.
     RangeTooNarrow,
+    /// A routed message that is on its way no longer holds back the next one with its ordering key.
+    TransitUnordered,
+    /// A removed node leaves no tombstone, so its mail is not suspended.
+    RemovalForgotten,
+    /// The receivers of an engine are not resolved in its mesh.
+    BorderOpen,
+    /// The origin of routed mail is taken from its destination.
+    OriginMixedUp,
 }
 
 impl Bug {
@@ -87,6 +95,10 @@ impl Bug {
             Self::LogTimeNotHeld => "log-time-not-held",
             Self::SettingsNotRefreshed => "settings-not-refreshed",
             Self::RangeTooNarrow => "range-too-narrow",
+            Self::TransitUnordered => "transit-unordered",
+            Self::RemovalForgotten => "removal-forgotten",
+            Self::BorderOpen => "border-open",
+            Self::OriginMixedUp => "origin-mixed-up",
         }
     }
 

@@ -313,7 +313,9 @@ pub fn start_leader_jobs(node: &Node, audited: Rules) {
     node.spawn_sweep("reclaim of publications", mesh::mailbox::topics::ReclaimPublications::default());
     node.spawn_sweep("queueing of stored messages", mesh::mailbox::backfill::Backfill);
     let move_mail = |view: &View| Ok(mesh::mailbox::moves::step(view)?.map(|write| (write.guards, write.transaction)));
-    node.spawn_leader_job("mail of renamed and removed nodes", Arc::new(move_mail));
+    node.spawn_leader_job("unfinished moves of mail", Arc::new(move_mail));
+    node.spawn_sweep("suspensions of removed nodes", mesh::mailbox::suspension::EndSuspensions::default());
+    node.spawn_sweep("trimming of discards", mesh::mailbox::discarded::TrimDiscards);
     node.spawn_sweep("upkeep of meshes", Upkeep::of_meshes());
     let log_clock = node.clone();
     node.spawn_sweep("reuse of damped links", ReuseLinks(move || log_clock.log_time_ms()));

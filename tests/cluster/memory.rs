@@ -15,13 +15,13 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, future::join_all, stream};
 use meshstore::{
     Client,
-    client::{Set, Value},
+    client::{Set, Value, mailbox::Mail},
     testing,
 };
 use meshstore_api::limits;
 use meshstore_etcd::wire::{self, DeleteRangeRequest, PutRequest, TxnRequest, WatchCreateRequest, path};
 use meshstore_test_support::{
-    processes::{Cluster, Node, Settings, binary, until},
+    processes::{Cluster, Node, Settings, binary, http_get, until},
     skip,
 };
 use prost::Message;
@@ -305,4 +305,32 @@ async fn much_more_data_than_memory_is_written_overwritten_and_read() {
     until("the next write", async || client.state().put("after", "").await.ok()).await;
     stream::iter((0..batches).step_by(7)).for_each_concurrent(WRITERS, |batch| read(client, batch)).await;
     peak.check("a restart");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
+async fn a_hundred_thousand_mailboxes_are_filled_listed_and_metered() {
+    const MAILBOXES: usize = 100_000;
+    if !can_measure() {
+        return;
+    }
+    let mut cluster = Cluster::start(1, SETTINGS).await;
+    let mailboxes = cluster.client().with_deadline(Duration::from_secs(120)).mailboxes();
+    let node = cluster.node(1);
+    let peak = Peak::of(node);
+    for first in (0..MAILBOXES).step_by(limits::MAILBOX_BATCH) {
+        let to = |number| Mail::new("shop", format!("site-{number}"), "order");
+        let mail = (first..first + limits::MAILBOX_BATCH).map(to);
+        // Half of the mailboxes keep their message, and the others record its discard.
+        let ttl = Duration::from_secs(if first < MAILBOXES / 2 { 1 } else { 3_600 });
+        mailboxes.commit_mail(mail.map(|mail| mail.with_ttl(ttl)).collect::<Vec<_>>()).await.unwrap();
+    }
+    until("the discards", async || {
+        (mailboxes.totals().await.ok()??.discarded.expired == MAILBOXES as u64 / 2).then_some(())
+    })
+    .await;
+    assert_eq!(mailboxes.list_all("").await.unwrap().len(), MAILBOXES);
+    let (_, metrics) = http_get(&node.http, "/metrics").await.unwrap();
+    assert_eq!(metrics.matches("meshstore_queue_depth{").count(), limits::METERED_MAILBOXES);
+    peak.check("100,000 mailboxes");
 }

@@ -57,9 +57,10 @@ async fn an_engine_stays_within_its_mesh() {
         assert_eq!(mailboxes.iter().map(|status| &status.mailbox).collect::<Vec<_>>(), ["staging/worker"]);
 
         worker.subscribe("news").await.unwrap();
-        assert_eq!(other.publish("news", "hello").await.unwrap().subscribers, 1);
-        worker.leave().await.unwrap();
         assert_eq!(other.publish("news", "hello").await.unwrap().subscribers, 0);
+        assert_eq!(gateway.publish("news", "hello").await.unwrap().subscribers, 1);
+        worker.leave().await.unwrap();
+        assert_eq!(gateway.publish("news", "hello").await.unwrap().subscribers, 0);
 
         let missing = client.engine("staging", "nobody").join().await.unwrap_err();
         assert!(matches!(&missing, Error::NotFound { name, .. } if name == "nobody"), "{missing}");
@@ -81,8 +82,6 @@ async fn an_engine_needs_grants_only_for_its_address() {
     assert_eq!(admin.mailbox("staging/worker").next().await.unwrap().message().from, "staging/gateway");
 
     let denied = client.engine("production", "gateway").join().await.unwrap_err();
-    let names_both =
-        |reason: &str| reason.contains("node-state:gateway") && reason.contains("node-state:production/gateway");
-    assert!(matches!(&denied, Error::PermissionDenied(reason) if names_both(reason)), "{denied}");
+    assert!(matches!(&denied, Error::PermissionDenied(reason) if reason.contains("node-state:gateway")), "{denied}");
     nodes.discard().await;
 }

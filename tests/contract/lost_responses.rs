@@ -402,6 +402,13 @@ async fn mailboxes(script: &mut Script) {
     script.write("Mailbox/Extend", json!({"mailbox": "in", "claims": first, "claimMs": 600_000})).await;
     script.write("Mailbox/Nack", json!({"mailbox": "in", "claims": first, "deadLetter": true})).await;
     assert_eq!(number(&script.write("Mailbox/Redrive", json!({"mailbox": "in"})).await["count"]), first.len() as u64);
+    script.write("Mailbox/Send", json!({"messages": [{"message": {"from": "a", "to": "wrong"}}]})).await;
+    let wrong = claims(script.repeatable("Mailbox/Receive", json!({"mailbox": "wrong", "requestId": 9})).await);
+    script.write("Mailbox/Nack", json!({"mailbox": "wrong", "claims": wrong, "deadLetter": true})).await;
+    assert_eq!(
+        number(&script.write("Mailbox/RedriveTo", json!({"mailbox": "wrong", "to": "right"})).await["count"]),
+        1
+    );
     let second = claims(script.repeatable("Mailbox/Receive", receive(2)).await);
     let replies = script.batch(|_| json!({"message": {"from": "in", "to": "out"}}));
     script.write("Mailbox/Ack", json!({"mailbox": "in", "claims": second, "send": replies})).await;
@@ -476,6 +483,7 @@ async fn topology(script: &mut Script) {
     let applied = script.write("Topology/Apply", apply).await;
     script.write("Topology/Confirm", json!({"revision": applied["revision"]})).await;
     script.write("Topology/Rollback", json!({"revision": before["revision"]})).await;
+    script.write("Topology/RollbackMesh", json!({"revision": applied["revision"], "mesh": "large"})).await;
     script.write("Topology/DeleteMesh", json!({"meshId": mesh})).await;
 }
 

@@ -1,6 +1,6 @@
 //! Who may say what in mail: origins, the store's own headers, replies, and subscriptions whose grants end.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use meshstore::{
     Client, Error,
@@ -10,6 +10,7 @@ use meshstore::{
     },
 };
 use meshstore_test_support::{nodes::Nodes, processes::until};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{cases::invalid_field, mailboxes::assert_denied};
 
@@ -168,4 +169,47 @@ async fn one_role_gives_each_site_its_own_mailbox() {
     }
     assert_denied(shop.mailbox("shop").subscribe("billing.>").await);
     assert_eq!(site.billing.mailbox("billing").next().await.unwrap().message().content, "order");
+}
+
+/// The workload `meshes` runs without grants. This is its ledger for them: each call succeeds exactly if the grants of that moment allow it.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_mail_moves_without_a_grant_while_grants_come_and_go() {
+    const RULES: [&str; 3] = ["read messages:subject/payroll.*", "write messages:boss", "write messages:kiosk"];
+    let site = Site::with_grants(&RULES).await;
+    site.billing.mailbox("kiosk").subscribe("payroll.>").await.unwrap();
+    let mut rng = StdRng::seed_from_u64(1);
+    let mut granted = [true; 3];
+    let mut ledger = BTreeMap::from([("kiosk", Vec::new()), ("vault", Vec::new())]);
+    for number in 0..300 {
+        let [may_read, may_be_boss, may_be_kiosk] = granted;
+        let content = number.to_string();
+        match rng.random_range(0..6) {
+            at @ 0..3 if granted[at] => {
+                site.admin.policy().revoke("service/billing", RULES[at].parse().unwrap()).await.unwrap();
+                granted[at] = false;
+            }
+            at @ 0..3 => {
+                site.grant(RULES[at], None).await;
+                granted[at] = true;
+            }
+            3 => {
+                site.admin.mailbox("hr").publish("payroll.march", content.clone()).await.unwrap();
+                ledger.get_mut("kiosk").unwrap().extend(may_read.then_some(content));
+            }
+            _ => {
+                let mut mail = Mail::new("kiosk", "vault", content.clone());
+                mail.message.envelope.origin = "boss".into();
+                let is_accepted = site.billing.mailboxes().commit_mail(vec![mail]).await.is_ok();
+                assert_eq!(is_accepted, may_be_boss && may_be_kiosk, "step {number}");
+                ledger.get_mut("vault").unwrap().extend(is_accepted.then_some(content));
+            }
+        }
+    }
+    for (mailbox, expected) in ledger {
+        let arrived = site.admin.mailbox(mailbox).receive(1_000, Duration::ZERO).await.unwrap();
+        assert_eq!(
+            arrived.iter().map(|delivery| &delivery.message().content).collect::<Vec<_>>(),
+            Vec::from_iter(&expected)
+        );
+    }
 }

@@ -80,6 +80,7 @@ async fn an_engine_acts_only_for_its_own_node() {
     let successor = standby.presence(MESH, "n0").ttl(HOUR).join().await.unwrap();
     assert!(matches!(presence.check().await, Err(Error::Fenced { .. })));
     grant("person/ada", "write topology").await;
+    grant("person/ada", "write messages:other").await;
     let operator = nodes.client_of("person/ada").connect().await.unwrap().topology();
     let renamed = NodeChange { name: Some("other".into()), ..NodeChange::default() };
     operator.modify_node(neighbour.mesh_id(), neighbour.node_id(), renamed).await.unwrap();

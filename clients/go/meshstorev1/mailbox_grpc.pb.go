@@ -38,15 +38,16 @@ type MailboxClient interface {
 	// Returns messages that no handler has seen to the queue. Unlike Nack, it does not count the delivery, and skips lost claims.
 	Release(ctx context.Context, in *ReleaseClaimsRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Forwards messages from the mailbox of a mesh node to the next hop towards their `destination`, along the first lowest-cost path
-	// that avoids engines without a handler. It skips lost claims. NOT_FOUND if the mailbox is not that of a node.
+	// that avoids nodes without a handler. It skips lost claims. NOT_FOUND if the mailbox is not that of a node.
 	//
-	// A message without a path is *parked*: it counts as delayed, and becomes ready when there is a path. One whose destination is
-	// not in the mesh, or that has reached its hop limit, becomes a dead letter. One in transit at a node that is absent or
-	// removed returns to the previous hop.
+	// A message without a path is *parked*: it counts as delayed, and becomes ready when there is a path. So does one whose
+	// destination was removed less than a day ago. One whose destination is not in the mesh, or that has reached its hop limit,
+	// becomes a dead letter. One in transit at a node that is absent, removed or without a handler returns to its first mailbox. A
+	// message with an ordering key leaves its first mailbox only when the previous one has arrived.
 	//
-	// If a routed message expires or becomes a dead letter in this way, its origin gets a *notice*, which expires after a day. The
-	// notice has an explanation as its content, the message's `correlation_id`, and the headers `meshstore-undeliverable` (`expired`,
-	// `no-such-node` or `hop-limit`), `meshstore-message-id` and `meshstore-destination`.
+	// If a routed message expires or becomes a dead letter, its origin gets a *notice*, which expires after a day. The notice has
+	// an explanation as its content, the message's `correlation_id`, and the headers `meshstore-undeliverable` (`expired`,
+	// `no-such-node`, `hop-limit` or `dead-letter`), `meshstore-message-id` and `meshstore-destination`.
 	Route(ctx context.Context, in *RouteMailRequest, opts ...grpc.CallOption) (*RouteMailResponse, error)
 	// Sends a request, and waits for its reply for up to 5 seconds. While the state is PENDING, repeat the call with the remaining
 	// timeout. NOT_FOUND, with the resource type `service` or `consumer`, if nobody serves the receiver.
@@ -69,6 +70,11 @@ type MailboxClient interface {
 	// Puts dead letters back into the queue as if they had never been delivered: at their old positions, or at the end if they have
 	// an ordering key.
 	Redrive(ctx context.Context, in *RedriveRequest, opts ...grpc.CallOption) (*RedriveResponse, error)
+	// Like Redrive, but to the end of another mailbox. The messages keep their ids and origins, and lose their destinations.
+	RedriveTo(ctx context.Context, in *RedriveToRequest, opts ...grpc.CallOption) (*RedriveResponse, error)
+	// Says where a message is and why, or why it was discarded. For the id of a publication, it does so for each copy. It shows only
+	// messages whose receiver, sender or origin you may read.
+	Trace(ctx context.Context, in *TraceMessageRequest, opts ...grpc.CallOption) (*TraceMessageResponse, error)
 	// Changes the settings of a mailbox.
 	Configure(ctx context.Context, in *ConfigureMailboxRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Shows how many messages a mailbox has, and the settings that apply to it. An unused name shows an empty mailbox.
@@ -235,6 +241,24 @@ func (c *mailboxClient) Redrive(ctx context.Context, in *RedriveRequest, opts ..
 	return out, nil
 }
 
+func (c *mailboxClient) RedriveTo(ctx context.Context, in *RedriveToRequest, opts ...grpc.CallOption) (*RedriveResponse, error) {
+	out := new(RedriveResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Mailbox/RedriveTo", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *mailboxClient) Trace(ctx context.Context, in *TraceMessageRequest, opts ...grpc.CallOption) (*TraceMessageResponse, error) {
+	out := new(TraceMessageResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Mailbox/Trace", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *mailboxClient) Configure(ctx context.Context, in *ConfigureMailboxRequest, opts ...grpc.CallOption) (*WriteResponse, error) {
 	out := new(WriteResponse)
 	err := c.cc.Invoke(ctx, "/meshstore.v1.Mailbox/Configure", in, out, opts...)
@@ -305,15 +329,16 @@ type MailboxServer interface {
 	// Returns messages that no handler has seen to the queue. Unlike Nack, it does not count the delivery, and skips lost claims.
 	Release(context.Context, *ReleaseClaimsRequest) (*WriteResponse, error)
 	// Forwards messages from the mailbox of a mesh node to the next hop towards their `destination`, along the first lowest-cost path
-	// that avoids engines without a handler. It skips lost claims. NOT_FOUND if the mailbox is not that of a node.
+	// that avoids nodes without a handler. It skips lost claims. NOT_FOUND if the mailbox is not that of a node.
 	//
-	// A message without a path is *parked*: it counts as delayed, and becomes ready when there is a path. One whose destination is
-	// not in the mesh, or that has reached its hop limit, becomes a dead letter. One in transit at a node that is absent or
-	// removed returns to the previous hop.
+	// A message without a path is *parked*: it counts as delayed, and becomes ready when there is a path. So does one whose
+	// destination was removed less than a day ago. One whose destination is not in the mesh, or that has reached its hop limit,
+	// becomes a dead letter. One in transit at a node that is absent, removed or without a handler returns to its first mailbox. A
+	// message with an ordering key leaves its first mailbox only when the previous one has arrived.
 	//
-	// If a routed message expires or becomes a dead letter in this way, its origin gets a *notice*, which expires after a day. The
-	// notice has an explanation as its content, the message's `correlation_id`, and the headers `meshstore-undeliverable` (`expired`,
-	// `no-such-node` or `hop-limit`), `meshstore-message-id` and `meshstore-destination`.
+	// If a routed message expires or becomes a dead letter, its origin gets a *notice*, which expires after a day. The notice has
+	// an explanation as its content, the message's `correlation_id`, and the headers `meshstore-undeliverable` (`expired`,
+	// `no-such-node`, `hop-limit` or `dead-letter`), `meshstore-message-id` and `meshstore-destination`.
 	Route(context.Context, *RouteMailRequest) (*RouteMailResponse, error)
 	// Sends a request, and waits for its reply for up to 5 seconds. While the state is PENDING, repeat the call with the remaining
 	// timeout. NOT_FOUND, with the resource type `service` or `consumer`, if nobody serves the receiver.
@@ -336,6 +361,11 @@ type MailboxServer interface {
 	// Puts dead letters back into the queue as if they had never been delivered: at their old positions, or at the end if they have
 	// an ordering key.
 	Redrive(context.Context, *RedriveRequest) (*RedriveResponse, error)
+	// Like Redrive, but to the end of another mailbox. The messages keep their ids and origins, and lose their destinations.
+	RedriveTo(context.Context, *RedriveToRequest) (*RedriveResponse, error)
+	// Says where a message is and why, or why it was discarded. For the id of a publication, it does so for each copy. It shows only
+	// messages whose receiver, sender or origin you may read.
+	Trace(context.Context, *TraceMessageRequest) (*TraceMessageResponse, error)
 	// Changes the settings of a mailbox.
 	Configure(context.Context, *ConfigureMailboxRequest) (*WriteResponse, error)
 	// Shows how many messages a mailbox has, and the settings that apply to it. An unused name shows an empty mailbox.
@@ -402,6 +432,12 @@ func (UnimplementedMailboxServer) ListDeadLetters(context.Context, *ListDeadLett
 }
 func (UnimplementedMailboxServer) Redrive(context.Context, *RedriveRequest) (*RedriveResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Redrive not implemented")
+}
+func (UnimplementedMailboxServer) RedriveTo(context.Context, *RedriveToRequest) (*RedriveResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method RedriveTo not implemented")
+}
+func (UnimplementedMailboxServer) Trace(context.Context, *TraceMessageRequest) (*TraceMessageResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method Trace not implemented")
 }
 func (UnimplementedMailboxServer) Configure(context.Context, *ConfigureMailboxRequest) (*WriteResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Configure not implemented")
@@ -719,6 +755,42 @@ func _Mailbox_Redrive_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Mailbox_RedriveTo_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RedriveToRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MailboxServer).RedriveTo(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Mailbox/RedriveTo",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MailboxServer).RedriveTo(ctx, req.(*RedriveToRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Mailbox_Trace_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(TraceMessageRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MailboxServer).Trace(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Mailbox/Trace",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MailboxServer).Trace(ctx, req.(*TraceMessageRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Mailbox_Configure_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ConfigureMailboxRequest)
 	if err := dec(in); err != nil {
@@ -876,6 +948,14 @@ var _Mailbox_serviceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Redrive",
 			Handler:    _Mailbox_Redrive_Handler,
+		},
+		{
+			MethodName: "RedriveTo",
+			Handler:    _Mailbox_RedriveTo_Handler,
+		},
+		{
+			MethodName: "Trace",
+			Handler:    _Mailbox_Trace_Handler,
 		},
 		{
 			MethodName: "Configure",

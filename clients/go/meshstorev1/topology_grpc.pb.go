@@ -29,7 +29,7 @@ type TopologyClient interface {
 	ModifyMesh(ctx context.Context, in *ModifyMeshRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Deletes a mesh with its nodes and their routes.
 	DeleteMesh(ctx context.Context, in *DeleteMeshRequest, opts ...grpc.CallOption) (*WriteResponse, error)
-	// Changes fields of a node.
+	// Changes fields of a node. A new name also needs the permission `write messages:NAME`, since the node gets the mail for it.
 	ModifyNode(ctx context.Context, in *ModifyNodeRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Adds a route from one node to another in the same mesh, and returns its id. FAILED_PRECONDITION if there is one already.
 	AddRoute(ctx context.Context, in *AddRouteRequest, opts ...grpc.CallOption) (*CreatedResponse, error)
@@ -51,9 +51,11 @@ type TopologyClient interface {
 	Confirm(ctx context.Context, in *ConfirmRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Immediately undoes a pending change, without affecting other changes. FAILED_PRECONDITION if the change is not pending.
 	Reject(ctx context.Context, in *RejectRequest, opts ...grpc.CallOption) (*ApplyResponse, error)
-	// Restores all meshes, nodes, routes and regions as they were at a revision, as one change. This also ends all pending changes.
-	// It does not restore local identities and applied revisions.
+	// Like RollbackMesh, for the only mesh that has changed since the revision. FAILED_PRECONDITION if several have.
 	Rollback(ctx context.Context, in *RollbackRequest, opts ...grpc.CallOption) (*ApplyResponse, error)
+	// Restores a mesh with its nodes and routes as they were at a revision, as one change, and ends its pending change. Regions are
+	// restored unless another mesh uses them. It does not restore join keys, local identities and applied revisions.
+	RollbackMesh(ctx context.Context, in *RollbackMeshRequest, opts ...grpc.CallOption) (*ApplyResponse, error)
 	// Shows a mesh, by its id or name.
 	ShowMesh(ctx context.Context, in *ShowMeshRequest, opts ...grpc.CallOption) (*ShowMeshResponse, error)
 	// Lists all meshes, in order of creation.
@@ -247,6 +249,15 @@ func (c *topologyClient) Rollback(ctx context.Context, in *RollbackRequest, opts
 	return out, nil
 }
 
+func (c *topologyClient) RollbackMesh(ctx context.Context, in *RollbackMeshRequest, opts ...grpc.CallOption) (*ApplyResponse, error) {
+	out := new(ApplyResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Topology/RollbackMesh", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *topologyClient) ShowMesh(ctx context.Context, in *ShowMeshRequest, opts ...grpc.CallOption) (*ShowMeshResponse, error) {
 	out := new(ShowMeshResponse)
 	err := c.cc.Invoke(ctx, "/meshstore.v1.Topology/ShowMesh", in, out, opts...)
@@ -389,7 +400,7 @@ type TopologyServer interface {
 	ModifyMesh(context.Context, *ModifyMeshRequest) (*WriteResponse, error)
 	// Deletes a mesh with its nodes and their routes.
 	DeleteMesh(context.Context, *DeleteMeshRequest) (*WriteResponse, error)
-	// Changes fields of a node.
+	// Changes fields of a node. A new name also needs the permission `write messages:NAME`, since the node gets the mail for it.
 	ModifyNode(context.Context, *ModifyNodeRequest) (*WriteResponse, error)
 	// Adds a route from one node to another in the same mesh, and returns its id. FAILED_PRECONDITION if there is one already.
 	AddRoute(context.Context, *AddRouteRequest) (*CreatedResponse, error)
@@ -411,9 +422,11 @@ type TopologyServer interface {
 	Confirm(context.Context, *ConfirmRequest) (*WriteResponse, error)
 	// Immediately undoes a pending change, without affecting other changes. FAILED_PRECONDITION if the change is not pending.
 	Reject(context.Context, *RejectRequest) (*ApplyResponse, error)
-	// Restores all meshes, nodes, routes and regions as they were at a revision, as one change. This also ends all pending changes.
-	// It does not restore local identities and applied revisions.
+	// Like RollbackMesh, for the only mesh that has changed since the revision. FAILED_PRECONDITION if several have.
 	Rollback(context.Context, *RollbackRequest) (*ApplyResponse, error)
+	// Restores a mesh with its nodes and routes as they were at a revision, as one change, and ends its pending change. Regions are
+	// restored unless another mesh uses them. It does not restore join keys, local identities and applied revisions.
+	RollbackMesh(context.Context, *RollbackMeshRequest) (*ApplyResponse, error)
 	// Shows a mesh, by its id or name.
 	ShowMesh(context.Context, *ShowMeshRequest) (*ShowMeshResponse, error)
 	// Lists all meshes, in order of creation.
@@ -501,6 +514,9 @@ func (UnimplementedTopologyServer) Reject(context.Context, *RejectRequest) (*App
 }
 func (UnimplementedTopologyServer) Rollback(context.Context, *RollbackRequest) (*ApplyResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Rollback not implemented")
+}
+func (UnimplementedTopologyServer) RollbackMesh(context.Context, *RollbackMeshRequest) (*ApplyResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method RollbackMesh not implemented")
 }
 func (UnimplementedTopologyServer) ShowMesh(context.Context, *ShowMeshRequest) (*ShowMeshResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method ShowMesh not implemented")
@@ -863,6 +879,24 @@ func _Topology_Rollback_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Topology_RollbackMesh_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RollbackMeshRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TopologyServer).RollbackMesh(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Topology/RollbackMesh",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TopologyServer).RollbackMesh(ctx, req.(*RollbackMeshRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Topology_ShowMesh_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ShowMeshRequest)
 	if err := dec(in); err != nil {
@@ -1186,6 +1220,10 @@ var _Topology_serviceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Rollback",
 			Handler:    _Topology_Rollback_Handler,
+		},
+		{
+			MethodName: "RollbackMesh",
+			Handler:    _Topology_RollbackMesh_Handler,
 		},
 		{
 			MethodName: "ShowMesh",

@@ -196,7 +196,9 @@ impl Request {
                 Ok(decision(Some(write), note, Cause::Confirm(of)))
             }
             Self::Rollback(v1::RollbackRequest { revision, .. }) => {
-                let write = confirm::rollback(view, *revision, note.clone())?;
+                let write = layer::Rollback { revision: *revision, mesh: None }
+                    .plan(view)?
+                    .finish(note.clone(), Cause::Rollback(*revision))?;
                 Ok(decision(write, note, Cause::Rollback(*revision)))
             }
             Self::Overdue => {

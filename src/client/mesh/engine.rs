@@ -125,7 +125,8 @@ impl Engine {
         self.mailbox.send(to, content).await
     }
 
-    /// Sends a message to each mailbox that subscribes to the subject, in any mesh.
+    /// Sends a message to each mailbox that subscribes to the subject, except to the nodes of other meshes. To reach those,
+    /// begin the subject with `MESH/`.
     ///
     /// Errors: `Fenced`; those of [`Mailbox::publish`].
     pub async fn publish(&self, subject: impl Into<String>, content: impl Into<Bytes>) -> Result<MailReceipt> {

@@ -65,10 +65,21 @@ impl Messages {
     /// Like [`store_large`](Self::store_large), with a callback for the progress.
     pub async fn store_large_with(&self, message: Message, progress: Progress) -> Result<Written> {
         let write = self.client().begin_write("Mesh/StoreLargeMessage");
-        write.finish(self.upload(message, progress).await)
+        write.finish(self.upload(message, None, progress).await)
     }
 
-    async fn upload(&self, mut message: Message, progress: Progress) -> Result<Written> {
+    /// Sends a message as mail, with the options in `sending`.
+    pub(super) async fn send_large(&self, message: Message, sending: v1::LargeMail) -> Result<Written> {
+        let write = self.client().begin_write("Mesh/StoreLargeMessage");
+        write.finish(self.upload(message, Some(sending), Arc::new(|_| ())).await)
+    }
+
+    async fn upload(
+        &self,
+        mut message: Message,
+        sending: Option<v1::LargeMail>,
+        progress: Progress,
+    ) -> Result<Written> {
         let content = std::mem::take(&mut message.content);
         if content.len() > limits::LARGE_MESSAGE_BYTES {
             let rule = format!("must be at most {} bytes long, is {}", limits::LARGE_MESSAGE_BYTES, content.len());
@@ -80,6 +91,8 @@ impl Messages {
             chunks: u32::try_from(content.len().div_ceil(CHUNK_BYTES)).unwrap_or(u32::MAX),
             crc32c: Some(crc32c::crc32c(&content)),
         };
+        let mut header = v1::LargeMessageHeader::from(header);
+        header.mail = sending.map(|sending| v1::LargeMail { message: header.message.take(), ..sending });
         let client = self.client();
         let extra_time = TIME_PER_MIB * u32::try_from(content.len() >> 20).unwrap_or(u32::MAX);
         let budget = (client.deadline + extra_time).min(Duration::from_millis(limits::DEADLINE_MAX_MS));
@@ -158,7 +171,7 @@ impl Messages {
 
 /// A message that is being sent.
 struct Upload {
-    header: UploadHeader,
+    header: v1::LargeMessageHeader,
     content: Bytes,
     progress: Progress,
 }
@@ -171,7 +184,7 @@ impl Retryable for Upload {
         if remaining.is_zero() {
             return Err(call.deadline_exceeded("the deadline leaves no time for another attempt"));
         }
-        let header = v1::LargeMessageHeader { attempt: attempt.map(Into::into), ..self.header.clone().into() };
+        let header = v1::LargeMessageHeader { attempt: attempt.map(Into::into), ..self.header.clone() };
         let frames_sent = Arc::new(AtomicU64::new(0));
         let frames = Frames {
             header: Some(header),

@@ -44,6 +44,13 @@ impl Messages {
         self.client.read(v1::GetMessageRequest { read: None, id: id.into() }).await?.try_into()
     }
 
+    /// Says where a message is and why, or why it was discarded. For the id of a publication, it does so for each copy.
+    ///
+    /// Errors: `InvalidArgument`; `PermissionDenied` if you may read no mailbox.
+    pub async fn trace(&self, id: &str) -> Result<crate::mailbox::MessageTrace> {
+        Ok(self.client.read(v1::TraceMessageRequest { read: None, id: id.into() }).await?.into())
+    }
+
     /// Deletes a message.
     ///
     /// Errors: `NotFound` if there is none.

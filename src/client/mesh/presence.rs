@@ -33,11 +33,19 @@ pub struct PresenceBuilder {
     pub(super) node: String,
     pub(super) ttl: Duration,
     pub(super) state_json: Option<String>,
+    without_handler: bool,
 }
 
 impl PresenceBuilder {
     pub(crate) fn new(client: Client, mesh: String, node: String) -> Self {
-        Self { client, mesh, node, ttl: Duration::from_millis(limits::PRESENCE_TTL_DEFAULT_MS), state_json: None }
+        Self {
+            client,
+            mesh,
+            node,
+            ttl: Duration::from_millis(limits::PRESENCE_TTL_DEFAULT_MS),
+            state_json: None,
+            without_handler: false,
+        }
     }
 
     /// How long the node stays present after its process has died, from 1 second to 30 days. Default: 10 seconds.
@@ -48,6 +56,12 @@ impl PresenceBuilder {
     /// Stores this JSON text as the node state under the node's address, for as long as it is present. It can have up to 56 KiB.
     pub fn state_json(self, json_text: impl Into<String>) -> Self {
         Self { state_json: Some(json_text.into()), ..self }
+    }
+
+    /// Tells the store that this process forwards no mail, so that none is routed through the node.
+    #[doc(hidden)] // For `meshstore mesh up`.
+    pub fn without_handler(self) -> Self {
+        Self { without_handler: true, ..self }
     }
 
     /// Makes the node present, and keeps it so until the returned [`Presence`] is dropped. A process that is present under the same
@@ -75,24 +89,30 @@ impl PresenceBuilder {
     }
 
     /// Joins under the node's name, or else under `MESH/NAME`. A process need not be allowed to read the topology, so
-    /// it cannot look up which of the two is the address. Returns the address that worked, and the response.
+    /// it cannot look up which of the two leads to the node. Returns the node's address, and the response.
     pub(super) async fn join_under_either_address<F: Future<Output = Result<v1::JoinPresenceResponse>>>(
         &self,
         join: impl Fn(String) -> F,
     ) -> Result<(String, v1::JoinPresenceResponse)> {
+        let with_address = |requested: String, joined: v1::JoinPresenceResponse| {
+            (if joined.address.is_empty() { requested } else { joined.address.clone() }, joined)
+        };
         let first_error = match join(self.node.clone()).await {
             Err(error @ (Error::NotFound { .. } | Error::PermissionDenied(_))) => error,
-            outcome => return Ok((self.node.clone(), outcome?)),
+            outcome => return Ok(with_address(self.node.clone(), outcome?)),
         };
         let qualified = qualified_address(&self.mesh, &self.node);
         match (first_error, join(qualified.clone()).await) {
             (Error::PermissionDenied(first), Err(Error::PermissionDenied(second))) => {
                 Err(Error::PermissionDenied(format!("{first}; and under the address {qualified}: {second}")))
             }
+            (Error::NotFound { kind, name }, Err(Error::PermissionDenied(reason))) => {
+                Err(Error::NotFound { kind, name: format!("{name}; if its address is {qualified}: {reason}") })
+            }
             (first_error, Err(Error::NotFound { .. } | Error::PermissionDenied(_))) => Err(first_error),
             // Two valid names can be too long for an address.
             (first_error, Err(Error::InvalidArgument { field, .. })) if field == "node" => Err(first_error),
-            (_, outcome) => Ok((qualified, outcome?)),
+            (_, outcome) => Ok(with_address(qualified, outcome?)),
         }
     }
 
@@ -104,6 +124,7 @@ impl PresenceBuilder {
             // On the wire 0 means the default, so a time below a millisecond is sent as one, and refused.
             ttl_ms: millis(self.ttl).max(1),
             state_json: self.state_json.clone(),
+            without_handler: self.without_handler,
         };
         self.client.execute(request).await
     }
@@ -160,8 +181,8 @@ impl Presence {
         &self.node
     }
 
-    /// The address of the node, which names its mailbox, node state and grants. It is the node's name, or `MESH/NAME` if a node of
-    /// another mesh had that name first.
+    /// The address of the node, which names its mailbox, node state and grants. It is the name with which the node was
+    /// created, or `MESH/NAME` if another mailbox had that name.
     pub fn address(&self) -> &str {
         &self.address
     }

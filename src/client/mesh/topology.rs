@@ -309,21 +309,41 @@ impl Topology {
         self.client.execute(v1::RejectRequest { attempt: None, note: self.note(), revision }).await?.try_into()
     }
 
-    /// Restores the whole topology as it was at a revision, in one transaction. This also cancels all changes that wait for their
-    /// confirmation.
+    /// Like [`rollback_mesh`](Self::rollback_mesh), for the only mesh that has changed since the revision.
     ///
-    /// Errors: `InvalidArgument` if the revision does not exist yet.
+    /// Errors: `InvalidArgument` if the revision does not exist yet; `Refused` if several meshes have changed.
     pub async fn rollback(&self, revision: u64) -> Result<Changed> {
         let request = v1::RollbackRequest { attempt: None, note: self.note(), revision, dry_run: false };
         self.client.execute(request).await?.try_into()
     }
 
-    /// Returns the changes that a rollback would make.
+    /// Returns the changes that [`rollback`](Self::rollback) would make.
     ///
-    /// Errors: as for [`rollback`](Self::rollback).
+    /// Errors: as for `rollback`.
     pub async fn plan_rollback(&self, revision: u64) -> Result<Vec<Edit>> {
         let request = v1::RollbackRequest { attempt: None, note: self.note(), revision, dry_run: true };
         Changed::try_from(self.client.execute(request).await?).map(|changed| changed.edits)
+    }
+
+    /// Restores the mesh with this name as it was at a revision, in one transaction, and cancels its change that waits for a
+    /// confirmation. It keeps its current join key.
+    ///
+    /// Errors: `InvalidArgument` if the revision does not exist yet; `NotFound`.
+    pub async fn rollback_mesh(&self, mesh: &str, revision: u64) -> Result<Changed> {
+        self.send_rollback(mesh, revision, false).await
+    }
+
+    /// Returns the changes that [`rollback_mesh`](Self::rollback_mesh) would make.
+    ///
+    /// Errors: as for `rollback_mesh`.
+    pub async fn plan_mesh_rollback(&self, mesh: &str, revision: u64) -> Result<Vec<Edit>> {
+        Ok(self.send_rollback(mesh, revision, true).await?.edits)
+    }
+
+    async fn send_rollback(&self, mesh: &str, revision: u64, dry_run: bool) -> Result<Changed> {
+        let request =
+            v1::RollbackMeshRequest { attempt: None, note: self.note(), revision, dry_run, mesh: mesh.into() };
+        self.client.execute(request).await?.try_into()
     }
 
     /// A mesh by id.

@@ -72,6 +72,8 @@ mailbox! {
     subscribe(SubscribeRequest) -> WriteResponse;
     unsubscribe(UnsubscribeRequest) -> WriteResponse;
     list_subscriptions(ListSubscriptionsRequest) -> ListSubscriptionsResponse;
+    redrive_to(RedriveToRequest) -> RedriveResponse;
+    trace(TraceMessageRequest) -> TraceMessageResponse;
     list_dead_letters(ListDeadLettersRequest) -> ListDeadLettersResponse;
     redrive(RedriveRequest) -> RedriveResponse;
     configure(ConfigureMailboxRequest) -> WriteResponse;

@@ -6,7 +6,7 @@
 use std::{collections::HashMap, sync::LazyLock};
 
 use bytes::Bytes;
-use meshstore_api::{Error, Result, model::watch::WatchRequest, proto::v1};
+use meshstore_api::{Error, Result, limits, model::watch::WatchRequest, proto::v1};
 use prost::Message;
 
 use super::{
@@ -19,6 +19,9 @@ use super::{
 use crate::{Client, WatchBuilder, Written};
 
 static METHODS: &[Method] = include!(concat!(env!("GENERATED"), "/paths.rs"));
+
+const COMMIT_MAIL_PATH: &str = "/meshstore.v1.Mailbox/Commit";
+const READ_LARGE_PATH: &str = "/meshstore.v1.Mesh/ReadLargeMessage";
 
 static BY_PATH: LazyLock<HashMap<&str, &Method>> =
     LazyLock::new(|| METHODS.iter().map(|method| (method.path, method)).collect());
@@ -42,9 +45,15 @@ impl Client {
     /// Deadline, retries, fence and transaction are those of any call, and a write is executed once. Leave the field `attempt`
     /// empty; the field `read`, if set, overrides the client's read mode.
     ///
+    /// Large messages need no streams: `Mailbox/Commit` can send one, and `Mesh/ReadLargeMessage` returns a `GetMessageResponse` with
+    /// the whole content.
+    ///
     /// Errors: `InvalidArgument` if there is no such call, if it is a stream, or if this client has a [lease](Self::with_lease);
     /// those of the call.
     pub async fn call_encoded(&self, path: &str, message: Bytes) -> Result<Bytes> {
+        if path == READ_LARGE_PATH {
+            return Box::pin(self.get_large_encoded(message)).await;
+        }
         let method = method(path)?;
         if self.lease != 0 {
             return Err(Error::invalid(
@@ -52,6 +61,9 @@ impl Client {
                 self.lease.to_string(),
                 "must be set in the encoded request, not in the client",
             ));
+        }
+        if path == COMMIT_MAIL_PATH && message.len() > limits::VALUE_BYTES {
+            return Ok(Box::pin(self.commit_mail(decode(message)?)).await?.encode_to_vec().into());
         }
         let call = |preference| Call::new(self, method.name, preference);
         match method.injected_field {
@@ -78,6 +90,13 @@ impl Client {
                 EncodedRequest { method, message }.send(call).await
             }
         }
+    }
+
+    async fn get_large_encoded(&self, request: Bytes) -> Result<Bytes> {
+        let v1::ReadLargeMessageRequest { read, id } = decode(request)?;
+        let mode = read.map_or(self.mode, |read| Some(read).into());
+        let stored = self.without_fence().messages().with_read(mode).get_large(&id).await?;
+        Ok(v1::GetMessageResponse::from(stored).encode_to_vec().into())
     }
 
     /// Like [`watch`](Self::watch), with the settings of an encoded `WatchRequest`.

@@ -92,7 +92,7 @@ fn strategy_for(keyspace: Keyspace) -> Option<Strategy> {
 
         keyspace::QUEUE_BACKFILL => Strategy::RunCleanup(mailbox::backfill::erase_cursor),
         keyspace::DISCARDED_MAIL => Strategy::RunCleanup(mailbox::discarded::erase_unused),
-        keyspace::MAIL_MOVES => Strategy::RunCleanup(mailbox::moves::finish_for_erasure),
+        keyspace::MAIL_MOVES => Strategy::RunCleanup(mailbox::suspension::erase_tombstones),
         keyspace::NAMESPACE_INDEXES => Strategy::RunCleanup(backfill::erase_cursors::<Namespace>),
         keyspace::COLLECTION_INDEXES => Strategy::RunCleanup(index::erase_traces),
         keyspace::MIGRATIONS => Strategy::RunCleanup(migration::erase_traces),

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     Write,
-    topology::{ENGINES, address, item, read},
+    topology::{ENGINES, item, read},
 };
 
 /// The records of running engines, by the ids of their nodes.
@@ -81,6 +81,12 @@ impl StoredEngine {
     }
 }
 
+/// The operation that marks a presence as one that forwards no mail.
+pub(super) fn put_without_handler(node: &Node) -> Result<Operation> {
+    let mesh_id = node.mesh_id.clone();
+    StoredEngine { mesh_id, has_handler: false, assumes_links: false, services: Vec::new() }.put(&node.id, &[])
+}
+
 /// A request of a running engine to become present.
 #[derive(Clone, Debug)]
 pub struct Start {
@@ -116,6 +122,9 @@ impl Start {
         };
         let node = &stored.value;
         let last = LastPresence::read(view, &node.id)?;
+        if !self.node_id.is_empty() && last.as_ref().is_some_and(|last| !last.was_as(node, &self.join.node)) {
+            return Err(item::missing(ItemKind::Node, &self.join.name));
+        }
         if let Some(last) = &last
             && self.is_superseded_by(last, super::find(view, &node.id)?.is_some(), wall_ms)
         {
@@ -234,11 +243,6 @@ impl EngineChanges {
         }
         Ok(changed)
     }
-}
-
-/// Resolves `name` to a mailbox in the sender's mesh. If `mesh` is empty, the name is already an address.
-pub fn mailbox_of(view: &View, mesh: &str, sender: &str, name: &str) -> Result<String> {
-    address::resolve(view, mesh, sender, name)
 }
 
 /// Whether an engine with a handler is present at this address.

@@ -41,7 +41,7 @@ impl Observer {
         let address = address::stored(view, &node.id)?.unwrap_or_default();
         let (state, since_ms) = match mesh.graph.presences.get(&node.id) {
             Some(presence) => (NodeState::Present, presence.since_ms),
-            None => self.absence(view, &node.id, &address)?,
+            None => self.absence(view, node, &address)?,
         };
         Ok(NodeHealth {
             node_id: node.id.clone(),
@@ -57,9 +57,9 @@ impl Observer {
     }
 
     /// Why a node is absent, and since when.
-    fn absence(&self, view: &View, node_id: &str, address: &str) -> Result<(NodeState, u64)> {
-        let Some(last) = LastPresence::read(view, node_id)?.filter(|last| last.was_at(address)) else {
-            let created_at_ms = view.record(&item::key(node_id))?.map_or(0, |record| record.created_at_ms);
+    fn absence(&self, view: &View, node: &Node, address: &str) -> Result<(NodeState, u64)> {
+        let Some(last) = LastPresence::read(view, &node.id)?.filter(|last| last.was_as(node, address)) else {
+            let created_at_ms = view.record(&item::key(&node.id))?.map_or(0, |record| record.created_at_ms);
             return Ok((NodeState::NeverJoined, created_at_ms));
         };
         Ok(match last.end() {

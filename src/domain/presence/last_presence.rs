@@ -8,6 +8,7 @@ use meshstore_api::{
     Result,
     model::{
         Key, Record, ScopeId, keyspace,
+        topology::{Item, Node},
         transaction::{Compare, Operation, Put},
     },
 };
@@ -16,7 +17,10 @@ use meshstore_store::codec;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{Write, lease, topology::address};
+use crate::{
+    Write, lease,
+    topology::{address, item},
+};
 
 pub(super) const SCOPE: ScopeId = ScopeId::new(keyspace::LAST_PRESENCES, keyspace::NO_SCOPE);
 
@@ -40,9 +44,8 @@ pub(super) enum End {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct StoredLastPresence {
     process: Process,
-    /// The hash of the node's address, to recognise a presence that a rename has ended, which is not a failure. Unlike
-    /// the address, a hash needs no erasure.
-    address_hash: u64,
+    /// Recognises a presence that a rename has ended, which is not a failure. Unlike the name, a hash needs no erasure.
+    name_hash: u64,
     /// The presence's fencing token; 0 means the revision of this record.
     token: u64,
     end: Option<End>,
@@ -80,8 +83,9 @@ impl LastPresence {
         self.stored.end
     }
 
-    pub(super) fn was_at(&self, address: &str) -> bool {
-        self.stored.address_hash == xxh3_64(address.as_bytes())
+    /// Whether the node had its present name.
+    pub(super) fn was_as(&self, node: &Node, address: &str) -> bool {
+        self.stored.name_hash == name_hash(node, address)
     }
 
     /// A guard that the node still has this record, or still has none.
@@ -98,15 +102,21 @@ fn put(key: Key, stored: &StoredLastPresence) -> Operation {
     Operation::Put { key, put: Put::value(codec::encode_payload(stored)) }
 }
 
+/// The hash of a node's address, or of its name if it was renamed.
+fn name_hash(node: &Node, address: &str) -> u64 {
+    xxh3_64(if address::spells(address, &node.name) { address } else { &node.name }.as_bytes())
+}
+
 /// Records that a process is present.
-pub(super) fn begin(node_id: &str, address: &str, process: Process) -> Operation {
-    let stored = StoredLastPresence { process, address_hash: xxh3_64(address.as_bytes()), token: 0, end: None };
-    put(SCOPE.key(node_id.as_bytes()), &stored)
+pub(super) fn begin(node: &Node, address: &str, process: Process) -> Operation {
+    let stored = StoredLastPresence { process, name_hash: name_hash(node, address), token: 0, end: None };
+    put(SCOPE.key(node.id.as_bytes()), &stored)
 }
 
 /// Records a presence that has no such record, because it began under an earlier release.
-pub(super) fn adopt(view: &View, node_id: &str) -> Result<Operation> {
-    Ok(begin(node_id, &address::stored(view, node_id)?.unwrap_or_default(), Process::default()))
+pub(super) fn adopt(view: &View, node_id: &str) -> Result<Option<Operation>> {
+    let Some(Item::Node(node)) = item::read(view, node_id)? else { return Ok(None) };
+    Ok(address::stored(view, node_id)?.map(|address| begin(&node, &address, Process::default())))
 }
 
 /// Revokes a lease. If it is the lease of a presence, also records that the node has left. Errors: those of
@@ -129,7 +139,7 @@ mod tests {
     #[test]
     fn a_last_presence_has_exactly_these_bytes() {
         let process = Process { instance: 1, started_at_ms: 2 };
-        let stored = StoredLastPresence { process, address_hash: 3, token: 4, end: Some(End::Failed) };
+        let stored = StoredLastPresence { process, name_hash: 3, token: 4, end: Some(End::Failed) };
         assert_eq!(codec::encode_payload(&stored), [1, 2, 3, 4, 1, 1]);
     }
 }

@@ -16,7 +16,7 @@ use meshstore_api::{
         paths::{HopTable, RoutingTable},
         presence::{DRAINED, Graph},
         service::Service,
-        topology::{Item, Node},
+        topology::{Item, ItemKind, Node},
         transaction::Compare,
     },
 };
@@ -35,7 +35,12 @@ use crate::{
         routing::{NextHop, Route},
         send::ServiceLookup,
     },
-    topology::{PRESENCES, address, item, mail_moves, read},
+    topology::{
+        PRESENCES, address, item,
+        owners::{self, Member, Owner},
+        read,
+        tombstone::{self, Tombstone},
+    },
 };
 
 /// The scopes that [`Meshes`] are read from.
@@ -61,6 +66,8 @@ pub struct Mesh {
     /// The running engines, by node id.
     pub(super) engines: BTreeMap<String, StoredEngine>,
     hops: OnceLock<HopTable>,
+    /// The hops if every node forwards.
+    all_hops: OnceLock<HopTable>,
     /// Cached routing tables, by the name of the source node.
     routes: Mutex<HashMap<String, Arc<RoutingTable>>>,
 }
@@ -135,17 +142,25 @@ impl Meshes {
         self.by_id.values()
     }
 
-    /// The next hop from a node towards a destination. This snapshot may be older than the view, so the view decides
-    /// which nodes exist.
-    pub(super) fn next_hop(&self, view: &View, from: &Node, destination: &str) -> Result<NextHop> {
-        let Some(destination_id) = node_in_mesh(view, &from.mesh_id, destination)? else {
-            return Ok(NextHop::NoSuchNode);
+    /// The next hop from a node for a message that was sent at a revision. This snapshot may be older than the view, so the view
+    /// decides which nodes exist.
+    pub(super) fn next_hop(&self, view: &View, from: &Owner, destination: &str, sent_at: u64) -> Result<NextHop> {
+        let destination_id = match owners::destination(view, &from.address, destination)? {
+            // The message is for a removed node, whose name another has now.
+            Some(Member::Node(node))
+                if Tombstone::at(view, &node.address)?.is_some_and(|removed| removed.revision() > sent_at) =>
+            {
+                return Ok(NextHop::NoSuchNode);
+            }
+            Some(Member::Node(node)) => node.node_id.clone(),
+            Some(Member::Removed(tombstone)) if !tombstone.has_ended() => return Ok(NextHop::NoPath),
+            Some(Member::Removed(_)) | None => return Ok(NextHop::NoSuchNode),
         };
         if let Some(mesh) = self.get(&from.mesh_id)
             // Most parked mail is for absent nodes, and needs no search.
             && mesh.graph.presences.contains_key(&destination_id)
-            && let Some(destination) = mesh.graph.nodes.get(&destination_id)
-            && let Some(hop) = mesh.hops().next_hop(&mesh.routes_from(&from.name), &destination.name)
+            && let Some((from_node, destination)) = mesh.graph.nodes.get(&from.node_id).zip(mesh.graph.nodes.get(&destination_id))
+            && let Some(hop) = mesh.next_hop(from_node, destination)
             && let Some(hop_id) = read::node_id_in_mesh(view, &from.mesh_id, hop)?
             && let Some(address) = address::stored(view, &hop_id)?
         {
@@ -162,9 +177,8 @@ impl Meshes {
         if mesh_name.is_empty() {
             return Err(Error::invalid("service", service, "needs a mesh: send the message from an engine"));
         }
+        let mesh = owners::mesh_of(view, sender, mesh_name)?.and_then(|mesh| self.get(&mesh.id));
         let sender = read::node_at(view, sender)?.map(|node| node.value);
-        // After its mesh is renamed, an engine keeps sending the name under which it joined.
-        let mesh = self.iter().find(|mesh| mesh.name == mesh_name).or_else(|| self.get(&sender.as_ref()?.mesh_id));
         let nearest = mesh.map(|mesh| mesh.nearest_handlers(sender.as_ref(), service)).unwrap_or_default();
         let chosen = hash.checked_rem(nearest.len() as u64).and_then(|position| nearest.get(position as usize));
         chosen
@@ -173,23 +187,17 @@ impl Meshes {
     }
 }
 
-/// The id of the node of a mesh that has this name or address.
-fn node_in_mesh(view: &View, mesh_id: &str, name: &str) -> Result<Option<String>> {
-    if let Some(id) = read::node_id_in_mesh(view, mesh_id, name)? {
-        return Ok(Some(id));
-    }
-    Ok(read::node_at(view, name)?.map(|node| node.value).filter(|node| node.mesh_id == mesh_id).map(|node| node.id))
-}
-
 /// Routes messages of a node. `meshes` is called only if there is a message to route. Errors: `InvalidArgument`;
 /// `NotFound` for the node.
 pub fn route(view: &View, request: &Route, now: Now, meshes: impl Fn() -> Result<Arc<Meshes>>) -> Result<Write> {
-    let node = super::node_at(view, "mailbox", request.claims.mailbox())?.value;
+    let mailbox = request.claims.mailbox();
+    let node = owners::at(view, mailbox)?.ok_or_else(|| item::missing(ItemKind::Node, mailbox))?;
     let cached_meshes = OnceLock::new();
-    let next_hop = |destination: &str| cached_meshes.get_or_init(&meshes).clone()?.next_hop(view, &node, destination);
-    let mut write = request.decide(view, &node.name, now, next_hop)?;
-    // A next hop may be renamed or removed before the write is applied.
-    write.guards.push(Compare::unchanged_since(mail_moves::SCOPE, view.revision()));
+    let mut write = request.decide(view, now, |destination, sent_at| {
+        cached_meshes.get_or_init(&meshes).clone()?.next_hop(view, &node, destination, sent_at)
+    })?;
+    // A destination may be removed before the write is applied.
+    write.guards.push(Compare::unchanged_since(tombstone::SCOPE, view.revision()));
     Ok(write)
 }
 
@@ -205,10 +213,24 @@ impl Mesh {
         self.engines.iter().filter_map(|(node_id, engine)| Some((self.graph.nodes.get(node_id)?, engine)))
     }
 
+    /// Whether a node that is present forwards mail. One that has joined without a runner may have a loop of its own.
+    pub(super) fn forwards(&self, node_id: &str) -> bool {
+        self.engines.get(node_id).is_none_or(|engine| engine.has_handler)
+    }
+
     fn hops(&self) -> &HopTable {
-        // A process that has joined without a runner may have a forwarding loop of its own.
-        let forwards = |node: &Node| self.engines.get(&node.id).is_none_or(|engine| engine.has_handler);
-        self.hops.get_or_init(|| HopTable::new(&self.graph, forwards))
+        self.hops.get_or_init(|| HopTable::new(&self.graph, |node| self.forwards(&node.id)))
+    }
+
+    /// The name of the node to which one passes the mail for another.
+    fn next_hop(&self, from: &Node, to: &Node) -> Option<&str> {
+        let next_hop = self.hops().next_hop(&self.routes_from(&from.name), &to.name);
+        if next_hop.is_some() || self.forwards(&from.id) {
+            return next_hop;
+        }
+        // A node that routes without a handler is a program beside `mesh up`, and so may the others be.
+        let all_hops = self.all_hops.get_or_init(|| HopTable::new(&self.graph, |_| true));
+        all_hops.next_hop(&all_hops.routes_from(&from.name), &to.name)
     }
 
     fn routes_from(&self, name: &str) -> Arc<RoutingTable> {

@@ -50,7 +50,7 @@ use crate::{
     lease,
     list::successor,
     mesh::node_state,
-    topology::{PRESENCES, applied, item, read},
+    topology::{PRESENCES, address, applied, item, read},
 };
 
 /// The value of a presence. Frozen (kind `Presence`, version 1).
@@ -84,6 +84,8 @@ pub struct Join {
     pub mesh: String,
     /// The address of the node.
     pub node: String,
+    /// The text by which the process has named the node.
+    pub name: String,
     /// The time to live of the lease, in milliseconds.
     pub ttl_ms: u64,
     /// The state of the node, if one is to be stored.
@@ -156,12 +158,20 @@ fn node_at(view: &View, field: &str, address: &str) -> Result<Stored<Node>> {
     read::node_at(view, address)?.ok_or_else(|| item::missing(ItemKind::Node, address))
 }
 
-/// Makes a node present with a new lease of this id, and ends its earlier presence. Returns the write and the node.
+/// Makes a node present with a new lease of this id, and ends its earlier presence. Returns the write and the node. A process is
+/// trusted to forward mail, unless it joins `without_handler`.
 ///
 /// Errors: `InvalidArgument`; `NotFound` for the mesh or the node; `Conflict` if the id of the lease is taken.
-pub fn join(view: &View, principal: &str, lease_id: u64, request: &Join) -> Result<(Write, Node)> {
+pub fn join(
+    view: &View,
+    principal: &str,
+    lease_id: u64,
+    request: &Join,
+    without_handler: bool,
+) -> Result<(Write, Node)> {
     let node = request.find_node(view)?;
-    let joiner = Joiner { principal, lease_id, process: Process::default(), records: Vec::new() };
+    let records = Vec::from_iter(without_handler.then(|| engine::put_without_handler(&node.value)).transpose()?);
+    let joiner = Joiner { principal, lease_id, process: Process::default(), records };
     Ok((replace(view, &node, request, joiner)?, node.value))
 }
 
@@ -171,8 +181,9 @@ impl Join {
         check_name("mesh", &self.mesh, limits::ID_BYTES)?;
         let mesh = read::by_name(view, ItemKind::Mesh, &self.mesh)?;
         let node = node_at(view, "node", &self.node)?;
-        if node.value.mesh_id != mesh.value.id() {
-            return Err(item::missing(ItemKind::Node, &format!("{} in mesh {}", node.value.name, self.mesh)));
+        // A process that still has the name from before a rename would mistake its own mail for that of another node.
+        if node.value.mesh_id != mesh.value.id() || !address::spells(&self.name, &node.value.name) {
+            return Err(item::missing(ItemKind::Node, &format!("{} in mesh {}", self.name, self.mesh)));
         }
         Ok(node)
     }
@@ -216,7 +227,7 @@ fn replace(view: &View, node: &Stored<Node>, request: &Join, joiner: Joiner<'_>)
         write = write.with(state);
     }
     write.transaction.then.extend(records);
-    write.transaction.then.push(last_presence::begin(&node.id, &request.node, process));
+    write.transaction.then.push(last_presence::begin(node, &request.node, process));
     let scopes = [links::SCOPE, damping::SCOPE, engine::SCOPE];
     // These come last: by now presence and state reference the new lease, and are not deleted with the old one.
     if let Some(earlier) = earlier {

@@ -31,7 +31,7 @@ use super::{
 use crate::{
     Write,
     mesh::mailbox::routing::{self, NextHop},
-    topology::{PRESENCES, item, read},
+    topology::{PRESENCES, item, owners, tombstone},
 };
 
 const PARKED: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_PARKED);
@@ -84,7 +84,7 @@ impl Upkeep {
         Self::new(vec![
             task(&[PRESENCES, last_presence::SCOPE], &[item::SCOPE], record_presences),
             task(&[engine::SCOPE], &[item::SCOPE, PRESENCES], assume_links),
-            task(&[PARKED], &meshes::SCOPES, unpark),
+            task(&[PARKED], &[&meshes::SCOPES[..], &[tombstone::SCOPE]].concat(), unpark),
             task(&[ROUTED], &[PRESENCES], recall),
         ])
     }
@@ -170,7 +170,7 @@ fn record_presences(view: &View, _: &Meshes) -> Result<Write> {
     for node_id in unrecorded.iter().take(BATCH_NODES) {
         write.guards.push(LastPresence::guard(None, node_id));
         write.guards.push(Compare::Exists { key: super::key(node_id), exists: true });
-        write.transaction.then.push(last_presence::adopt(view, node_id)?);
+        write.transaction.then.extend(last_presence::adopt(view, node_id)?);
     }
     Ok(write)
 }
@@ -210,19 +210,20 @@ fn assume_links(view: &View, meshes: &Meshes) -> Result<Write> {
 /// Unparks the messages that their engine can now forward or give up on.
 fn unpark(view: &View, meshes: &Meshes) -> Result<Write> {
     routing::unpark(view, |mailbox, destination| {
-        let Some(node) = read::node_at(view, mailbox)?.map(|node| node.value) else { return Ok(true) };
-        let has_arrived = [mailbox, &node.name].contains(&destination);
-        Ok(!has_arrived && matches!(meshes.next_hop(view, &node, destination)?, NextHop::NoPath))
+        let Some(node) = owners::at(view, mailbox)? else { return Ok(true) };
+        Ok(routing::is_for_another_node(view, mailbox, destination)?
+            && matches!(meshes.next_hop(view, &node, destination, u64::MAX)?, NextHop::NoPath))
     })
 }
 
-/// Recalls the mail in transit from the mailboxes of absent nodes.
+/// Recalls the mail in transit at nodes that will not forward it, to first hops that will.
 fn recall(view: &View, meshes: &Meshes) -> Result<Write> {
-    let graphs = meshes.iter().map(|mesh| &mesh.graph);
-    let absent = graphs.flat_map(|graph| graph.nodes.keys().filter(|id| !graph.presences.contains_key(*id)));
-    routing::recall(view, absent, |address| {
-        let Some(node) = read::node_at(view, address)? else { return Ok(false) };
-        Ok(view.record(&super::key(&node.value.id))?.is_some())
+    routing::recall(view, |node_id, first_hop| {
+        let Some(sender) = owners::at(view, first_hop)? else { return Ok(false) };
+        let Some(mesh) = meshes.get(&sender.mesh_id) else { return Ok(false) };
+        let is_present = |node_id: &str| mesh.graph.presences.contains_key(node_id);
+        let has_stopped_forwarding = !mesh.forwards(node_id) && mesh.forwards(&sender.node_id);
+        Ok(is_present(&sender.node_id) && (!is_present(node_id) || has_stopped_forwarding))
     })
 }
 

@@ -531,7 +531,7 @@ fn remaining_mail_gets_its_list_entries_in_the_second_pass() {
     fill(&mut store, "t", [2]);
     let mail = [3, 1].map(|timestamp| message(&timestamp.to_string(), "t", timestamp).into());
     let outbox = Outbox::new("mail", mail.into(), SendContext::default()).unwrap();
-    let (sending, _) = settle::commit(&view(&store), None, &outbox, &Write::default(), 0).unwrap();
+    let (sending, _) = settle::commit(&view(&store), None, &outbox, &Write::default(), Default::default()).unwrap();
     write(&mut store, sending).unwrap();
 
     let mut listing = message::CompleteIndexes::default();

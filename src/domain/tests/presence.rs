@@ -30,24 +30,24 @@ impl Ids for Numbered {
 }
 
 /// A store that has the mesh `m` with the nodes `a` and `b` at revision 1.
-struct Lab {
-    store: Store,
+pub(crate) struct Lab {
+    pub(crate) store: Store,
     ids: Numbered,
 }
 
 impl Lab {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut lab = Self { store: Store::new(), ids: Numbered(0) };
         let write = lab.apply("m", &["a", "b"], Cause::Apply);
         lab.commit(write);
         lab
     }
 
-    fn view(&self) -> View {
+    pub(crate) fn view(&self) -> View {
         View::new(self.store.revision(), Box::new(self.store.readable()))
     }
 
-    fn apply(&mut self, mesh: &str, nodes: &[&str], cause: Cause) -> Write {
+    pub(crate) fn apply(&mut self, mesh: &str, nodes: &[&str], cause: Cause) -> Write {
         let change = NodeChange { ip_address: Some("10.0.0.1".into()), ..NodeChange::default() };
         let node = |name: &&str| NodeSpec { name: (*name).into(), region: None, change: change.clone() };
         let mesh_change = MeshChange { join: Some(JoinPolicy::Open), ..MeshChange::default() };
@@ -59,8 +59,8 @@ impl Lab {
     }
 
     fn join(&self, lease: u64) -> Write {
-        let join = Join { mesh: "m".into(), node: "a".into(), ttl_ms: 10_000, state_json: None };
-        presence::join(&self.view(), "ada", lease, &join).unwrap().0
+        let join = Join { mesh: "m".into(), node: "a".into(), name: "a".into(), ttl_ms: 10_000, state_json: None };
+        presence::join(&self.view(), "ada", lease, &join, false).unwrap().0
     }
 
     fn report(&self, link: Link) -> Write {
@@ -86,7 +86,7 @@ impl Lab {
         })
     }
 
-    fn commit(&mut self, write: Write) {
+    pub(crate) fn commit(&mut self, write: Write) {
         let outcome = self.propose(write);
         assert!(matches!(outcome, Outcome::Applied { succeeded: true, .. }), "{outcome:?}");
     }
@@ -174,6 +174,6 @@ fn a_rename_also_ends_a_presence_created_concurrently() {
     let rename = lab.rename();
     lab.commit(lab.join(1));
     lab.commit(rename);
-    assert_eq!(presence::show(&lab.view(), "z").unwrap().presence, None);
+    assert_eq!(presence::show(&lab.view(), "a").unwrap().presence, None);
     assert!(!lab.store.exists(&key(0x50, &1u64.to_be_bytes())));
 }

@@ -182,7 +182,10 @@ proptest! {
     ) {
         let mut mesh = Mesh::new();
         let mut seen = vec![mesh.view()];
+        let has_renames = intents.iter().any(|(intent, ..)| matches!(intent, Intent::Rename { .. }));
         for (intent, ago, guarded) in intents {
+            // Only guards keep the name of a renamed node unique, since its index entry is that of its address.
+            let guarded = guarded || has_renames;
             let was = &seen[seen.len() - 1 - ago.min(seen.len() - 1)];
             let mut decided = mesh.decide(was, &intent);
             loop {

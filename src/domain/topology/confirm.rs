@@ -1,4 +1,4 @@
-//! Changes that are rolled back unless somebody confirms them (like `commit confirmed` on routers), and rollback in general.
+//! Changes that are rolled back unless somebody confirms them (like `commit confirmed` on routers).
 //!
 //! A change that awaits confirmation creates a timer, a record that expires in log time, so the deadline survives a
 //! change of leader. If the timer has expired and the head record still lists the change, the leader proposes the
@@ -19,6 +19,7 @@ use super::{
     draft::{Draft, HeadState, Waiting, corrupt},
     history::{self, Resolution},
     holds::Footprint,
+    rollback,
 };
 use crate::Write;
 
@@ -96,14 +97,6 @@ pub fn reject(view: &View, revision: u64, note: Note) -> Result<Option<Write>> {
     undo(view, &find_waiting(view, revision)?, note)
 }
 
-/// Restores the topology of an earlier revision; `None` if nothing differs and no change is pending. This ends all
-/// changes that await confirmation, whatever the revision. Errors: `InvalidArgument` for a future revision.
-pub fn rollback(view: &View, revision: u64, note: Note) -> Result<Option<Write>> {
-    let mut draft = Draft::open_anyway(view)?;
-    history::revert_to(&mut draft, view, revision)?;
-    draft.finish(note, Cause::Rollback(revision))
-}
-
 /// The rollback of a change that was not confirmed in time; `None` if there is none.
 pub fn overdue(view: &View) -> Result<Option<Write>> {
     for waiting in HeadState::read(view)?.waiting {
@@ -120,7 +113,7 @@ pub fn overdue(view: &View) -> Result<Option<Write>> {
 /// Undoes the edits of one change. Nothing that they touched has changed since ([`holds`](super::holds)).
 fn undo(view: &View, waiting: &Waiting, note: Note) -> Result<Option<Write>> {
     let mut draft = Draft::open_anyway(view)?;
-    history::undo(&mut draft, history::edits_at(view, waiting.revision)?);
+    rollback::undo(&mut draft, history::edits_at(view, waiting.revision)?)?;
     draft.finish(note, Cause::Unconfirmed(waiting.pending.before))
 }
 

@@ -6,7 +6,7 @@
 //! simple. The core also enforces unique names and addresses, one route for each pair of nodes, and references, so that
 //! no other code can violate them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -26,10 +26,10 @@ use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    address::{self, AddressChange},
+    address::{self, Assignment, Mailboxes, Names},
     history,
     holds::Footprint,
-    item, mail_moves, read,
+    item, read, tombstone,
 };
 use crate::Write;
 
@@ -81,10 +81,11 @@ impl Waiting {
         ))
     }
 
-    /// Whether a change with this cause confirms or undoes the pending change.
-    fn is_ended_by(&self, cause: &Cause) -> bool {
+    /// Whether a change with this cause confirms or undoes the pending change. `rolled_back` has the revisions of those that a
+    /// rollback ends.
+    fn is_ended_by(&self, cause: &Cause, rolled_back: &BTreeSet<u64>) -> bool {
         match cause {
-            Cause::Rollback(_) => true,
+            Cause::Rollback(_) => rolled_back.contains(&self.revision),
             Cause::Confirm(revision) => self.revision == *revision,
             Cause::Unconfirmed(before) => self.pending.before == *before,
             Cause::Edit | Cause::Apply | Cause::ApplyUnconfirmed(_) => false,
@@ -155,6 +156,10 @@ pub struct Draft<'v> {
     overlay: BTreeMap<String, Option<Item>>,
     /// The ids of changed items by name.
     names: BTreeMap<ScopedName, String>,
+    /// The revisions of the pending changes that this one ends, if it is a rollback.
+    rolled_back: BTreeSet<u64>,
+    /// `None` if the change only undoes a pending one, or reads.
+    pub(super) mailboxes: Option<&'v dyn Mailboxes>,
 }
 
 /// An item's name together with the scope in which it must be unique.
@@ -186,7 +191,39 @@ impl<'v> Draft<'v> {
     /// Begins a change even if others wait for a confirmation; [`finish`](Self::finish) refuses it if one of them
     /// blocks it. Also used for reading.
     pub fn open_anyway(view: &'v View) -> Result<Self> {
-        Ok(Self { view, state: HeadState::read(view)?, overlay: BTreeMap::new(), names: BTreeMap::new() })
+        Ok(Self {
+            view,
+            state: HeadState::read(view)?,
+            overlay: BTreeMap::new(),
+            names: BTreeMap::new(),
+            rolled_back: BTreeSet::new(),
+            mailboxes: None,
+        })
+    }
+
+    /// Keeps the nodes that the change creates or renames away from the mailboxes that are in use.
+    #[must_use]
+    pub fn respecting(self, mailboxes: &'v dyn Mailboxes) -> Self {
+        Self { mailboxes: Some(mailboxes), ..self }
+    }
+
+    /// The ids of the meshes that have a pending change.
+    pub(super) fn pending_meshes(&self) -> Result<BTreeSet<String>> {
+        let mut meshes = BTreeSet::new();
+        for waiting in &self.state.waiting {
+            meshes.extend(Footprint::of_change(self.view, waiting.revision)?.meshes);
+        }
+        Ok(meshes)
+    }
+
+    /// Makes this rollback end the pending changes of these meshes, and those that change only regions.
+    pub(super) fn end_pending_of(&mut self, mesh_ids: &BTreeSet<String>) -> Result<()> {
+        for waiting in &self.state.waiting {
+            if Footprint::of_change(self.view, waiting.revision)?.meshes.is_subset(mesh_ids) {
+                self.rolled_back.insert(waiting.revision);
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn state(&self) -> &HeadState {
@@ -421,7 +458,7 @@ impl<'v> Draft<'v> {
     }
 
     /// Checks that no change that awaits confirmation blocks this one. Errors: `Refused`.
-    pub fn check_not_held(&self) -> Result<()> {
+    fn check_not_held(&self) -> Result<()> {
         if self.state.waiting.is_empty() {
             return Ok(());
         }
@@ -432,7 +469,7 @@ impl<'v> Draft<'v> {
             touched.push(Edit { before: self.item_in_view(id)?, after: after.clone() });
         }
         let footprint = Footprint::of(self.view, &touched)?;
-        for waiting in &self.state.waiting {
+        for waiting in self.state.waiting.iter().filter(|waiting| !self.rolled_back.contains(&waiting.revision)) {
             if Footprint::of_change(self.view, waiting.revision)?.overlaps(&footprint) {
                 return Err(waiting.refusal());
             }
@@ -453,23 +490,36 @@ impl<'v> Draft<'v> {
         Ok(())
     }
 
+    /// Checks what [`finish`](Self::finish) would, apart from the size of the change. Errors: `Refused`.
+    pub fn check(&self, cause: &Cause) -> Result<()> {
+        self.assign_addresses(&self.edits()?, cause).map(drop)
+    }
+
+    /// Errors: `Refused` if a pending change blocks this one, or if a node cannot have its name.
+    fn assign_addresses(&self, edits: &[Edit], cause: &Cause) -> Result<Assignment> {
+        if !matches!(cause, Cause::Confirm(_) | Cause::Unconfirmed(_)) {
+            self.check_not_held()?;
+        }
+        self.check_node_names(edits)?;
+        address::assign(self, edits, matches!(cause, Cause::Rollback(_) | Cause::Unconfirmed(_)))
+    }
+
     /// The transaction that makes the change, with its history entry; `None` if nothing changes and no pending change
     /// is confirmed or undone. Errors: `Refused` if a pending change blocks it, or if it deletes too much;
     /// `InvalidArgument` if it is too large.
     pub fn finish(self, note: Note, cause: Cause) -> Result<Option<Write>> {
-        if matches!(cause, Cause::Edit | Cause::Apply | Cause::ApplyUnconfirmed(_)) {
-            self.check_not_held()?;
-        }
         let edits = self.edits()?;
+        let addresses = self.assign_addresses(&edits, &cause)?;
         let (ended, mut waiting): (Vec<_>, Vec<_>) =
-            self.state.waiting.iter().cloned().partition(|waiting| waiting.is_ended_by(&cause));
+            self.state.waiting.iter().cloned().partition(|waiting| waiting.is_ended_by(&cause, &self.rolled_back));
         if edits.is_empty() && ended.is_empty() {
             return Ok(None);
         }
         check_deletes(&edits)?;
-        self.check_node_names(&edits)?;
-        let addresses = address::assign(self.view, &self, &edits)?;
-        let mut operations = operations(&edits, &addresses);
+        let Write { mut guards, transaction, .. } = addresses.write;
+        guards.push(self.state.guard());
+        let mut operations = operations(&edits, &addresses.names);
+        operations.extend(transaction.then);
         operations.extend(ended.iter().map(|ended| Operation::Delete { key: ended.timer_key() }));
         if let Cause::ApplyUnconfirmed(confirm_ms) = cause {
             check_rollback_fits(&edits)?;
@@ -480,16 +530,13 @@ impl<'v> Draft<'v> {
             waiting.push(change);
         }
         operations.extend(history::entries(&note, &cause, edits));
-        if addresses.values().any(|node| node.before != node.after) {
-            operations.extend(mail_moves::record(addresses.values(), &cause));
-        }
         operations.push(put_head(&waiting));
         // The audit record is one more operation.
         if operations.len() >= limits::LAYER_OPERATIONS {
             let rule = format!("must change at most {} items at once", limits::LAYER_OPERATIONS / 2);
             return Err(Error::invalid("topology", "", rule));
         }
-        Ok(Some(Write::guarded(vec![self.state.guard()], operations)))
+        Ok(Some(Write::guarded(guards, operations)))
     }
 }
 
@@ -528,6 +575,10 @@ fn check_rollback_fits(edits: &[Edit]) -> Result<()> {
     };
     check_deletes(&inverse).map_err(|error| too_large(error.to_string()))?;
     let mut bytes = operations(&inverse, &BTreeMap::new()).iter().map(codec::payload_len).sum::<usize>();
+    for edit in edits.iter().filter(|edit| edit.before.is_none()) {
+        let Some(Item::Node(node)) = &edit.after else { continue };
+        bytes += tombstone::BYTES + node.name.len();
+    }
     let note = Note { author: String::new(), reason: String::new() };
     let entries = history::entries(&note, &Cause::Unconfirmed(0), inverse);
     bytes += entries.iter().map(|entry| codec::payload_len(entry) + NOTE_BYTES).sum::<usize>();
@@ -557,22 +608,11 @@ fn routes(items: Vec<Item>) -> Vec<Route> {
 }
 
 /// The operations for these edits. The core checks unique names and references after the last one, so names may even be swapped.
-fn operations(edits: &[Edit], addresses: &BTreeMap<String, AddressChange>) -> Vec<Operation> {
-    let put = |item: &Item| {
-        let address = addresses.get(item.id()).and_then(|node| node.after.as_deref());
-        Operation::Put { key: item::key(item.id()), put: item::put(item, address) }
-    };
+fn operations(edits: &[Edit], names: &BTreeMap<String, Names>) -> Vec<Operation> {
+    let put = |item: &Item| Operation::Put { key: item::key(item.id()), put: item::put(item, names.get(item.id())) };
     let mut operations: Vec<Operation> = edits.iter().filter_map(|edit| edit.after.as_ref().map(put)).collect();
-    operations.extend(addresses.values().filter_map(|node| node.unedited.clone()).map(|node| put(&Item::Node(node))));
     for edit in edits.iter().rev().filter(|edit| edit.after.is_none()) {
         operations.extend(edit.before.as_ref().map(|item| Operation::Delete { key: item::key(item.id()) }));
-    }
-    // A process is present under an address, so a renamed node must join again. The deletion is blind, since a node may
-    // join before this write is applied.
-    for AddressChange { id, before, after, .. } in addresses.values() {
-        if before.is_some() && after.is_some() && before != after {
-            operations.push(Operation::Delete { key: PRESENCES.key(id.as_bytes()) });
-        }
     }
     operations
 }

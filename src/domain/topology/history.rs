@@ -1,4 +1,4 @@
-//! The history of the topology: a list of changes, the difference between two revisions, and rollback.
+//! The history of the topology: a list of changes, and the difference between two revisions.
 
 use std::collections::BTreeMap;
 
@@ -216,20 +216,10 @@ fn check_revision(view: &View, field: &str, revision: u64) -> Result<()> {
     Err(Error::invalid(field, revision.to_string(), rule))
 }
 
-/// Makes the draft restore the topology of a revision. Errors: `InvalidArgument` for a future or erased revision.
-pub(super) fn revert_to(draft: &mut Draft<'_>, view: &View, revision: u64) -> Result<()> {
+/// The difference between a revision and the present. Errors: `InvalidArgument` for a future or erased revision.
+pub(super) fn since(view: &View, revision: u64) -> Result<Vec<Edit>> {
     check_revision(view, "revision", revision)?;
-    undo(draft, diff(view, revision, 0)?);
-    Ok(())
-}
-
-/// Makes the draft restore each item as it was before its edit.
-pub(super) fn undo(draft: &mut Draft<'_>, edits: Vec<Edit>) {
-    for edit in edits {
-        if let Some(id) = edit.item().map(|item| item.id().to_owned()) {
-            draft.restore(id, edit.before);
-        }
-    }
+    diff(view, revision, 0)
 }
 
 /// The edits of the change at a revision.
@@ -264,7 +254,10 @@ pub(super) fn resolution(view: &View, revision: u64) -> Result<Option<Resolution
     for_each_entry(view, revision.saturating_sub(1), view.revision(), |entry| {
         if entry.revision == revision {
             change = Some(entry.change.cause);
-        } else if end.is_none() && resolves_change(&entry.change.cause) {
+        } else if resolves_change(&entry.change.cause)
+            // A rollback may have been that of another mesh.
+            && (end.is_none() || !matches!(entry.change.cause, Cause::Rollback(_)))
+        {
             end = Some((entry.revision, entry.change.cause));
         }
     })?;

@@ -7,8 +7,8 @@ use meshstore_api::{
         Entry, Key, Record, Reference, ReferenceMode,
         key::{escape, prefix_end, successor},
         keyspace::{
-            INDEX_NODE_MESH, INDEX_NODE_REGION, INDEX_ROUTE_SOURCE, INDEX_ROUTE_TARGET, UNIQUE_MESH_NAME,
-            UNIQUE_NODE_NAME, UNIQUE_REGION_NAME, UNIQUE_ROUTE_ENDS,
+            INDEX_MESH_FORMER_NAME, INDEX_NODE_MESH, INDEX_NODE_REGION, INDEX_ROUTE_SOURCE, INDEX_ROUTE_TARGET,
+            UNIQUE_MESH_NAME, UNIQUE_NODE_ALIAS, UNIQUE_NODE_NAME, UNIQUE_REGION_NAME, UNIQUE_ROUTE_ENDS,
         },
         kind,
         topology::{Item, ItemKind},
@@ -19,7 +19,7 @@ use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 
 pub(crate) use super::draft::SCOPE;
-use super::draft::corrupt;
+use super::{address::Names, draft::corrupt};
 
 /// Characters of a ULID.
 const ULID_CHARS: usize = 26;
@@ -136,10 +136,21 @@ pub(crate) fn ids_under(view: &View, index: u32, name: &str, batch_size: usize) 
     }
 }
 
-/// Encodes an item as a record. For a node, `address` is its address, if that is known.
-pub(super) fn put(item: &Item, address: Option<&str>) -> Put {
-    let unique_key = || address.map_or_else(|| unique_key(item), Vec::from);
-    let unique = |scope| Entry { scope, key: unique_key().into(), payload: Bytes::new(), unique: true };
+/// An entry of an index in which several records can have one name.
+pub(super) fn name_entry(index: u32, name: &str) -> Entry {
+    Entry { scope: index, key: name.to_owned().into(), payload: Bytes::new(), unique: false }
+}
+
+/// The key of a record that has this [`name_entry`].
+pub(super) fn with_name(view: &View, index: u32, name: &str) -> Result<Option<Key>> {
+    let start = compound_key(name, "");
+    Ok(view.entries(index, &start, prefix_end(&start).as_deref(), 1)?.pop().map(|entry| entry.record_key))
+}
+
+/// Encodes an item as a record. A node without `names` has its name as its address.
+pub(super) fn put(item: &Item, names: Option<&Names>) -> Put {
+    let unique_as = |scope, key: Vec<u8>| Entry { scope, key: key.into(), payload: Bytes::new(), unique: true };
+    let unique = |scope| unique_as(scope, names.map_or_else(|| unique_key(item), |names| names.address.clone().into()));
     let index = |scope, parent: &str, child: &str| Entry {
         scope,
         key: compound_key(parent, child).into(),
@@ -148,10 +159,16 @@ pub(super) fn put(item: &Item, address: Option<&str>) -> Put {
     };
     let reference = |id: &str, mode| Reference { key: key(id), mode };
     let (entries, references) = match item {
-        Item::Mesh(_) => (vec![unique(UNIQUE_MESH_NAME)], vec![]),
+        Item::Mesh(_) => {
+            let former =
+                names.iter().flat_map(|names| &names.former).map(|name| name_entry(INDEX_MESH_FORMER_NAME, name));
+            ([unique(UNIQUE_MESH_NAME)].into_iter().chain(former).collect(), vec![])
+        }
         Item::Region(_) => (vec![unique(UNIQUE_REGION_NAME)], vec![]),
         Item::Node(node) => {
             let mut entries = vec![unique(UNIQUE_NODE_NAME), index(INDEX_NODE_MESH, &node.mesh_id, &node.name)];
+            let alias = names.and_then(|names| names.alias.clone());
+            entries.extend(alias.map(|alias| unique_as(UNIQUE_NODE_ALIAS, alias.into())));
             let mut references = vec![reference(&node.mesh_id, ReferenceMode::Cascade)];
             if let Some(region_id) = &node.region_id {
                 entries.push(index(INDEX_NODE_REGION, region_id, &node.name));

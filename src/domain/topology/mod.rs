@@ -3,10 +3,11 @@
 //! * A change works on a [`Draft`] of one revision. It becomes one transaction, which takes effect only if nothing in the
 //!   topology has changed since ([`draft`]).
 //! * Each change stores a history entry with author, reason, and every item before and after. Differences between revisions and
-//!   rollbacks are computed from these entries alone ([`history`]).
+//!   [rollbacks](Rollback) are computed from these entries alone ([`history`]).
 //! * A whole mesh can be applied at once ([`apply()`]). A change can be made to wait for a confirmation, and is rolled back
 //!   without one ([`confirm`]). Meanwhile it blocks the changes that would conflict with the rollback ([`holds`]).
-//! * Names of nodes are unique within a mesh, and their [addresses](address) among all meshes.
+//! * Names of nodes are unique within a mesh, and their [addresses](address) among all meshes. [`owners`] resolves one to
+//!   the other.
 //! * Nodes report which revision they have applied, or could not apply ([`applied`]).
 
 pub(crate) mod address;
@@ -19,9 +20,12 @@ mod draft;
 pub mod history;
 mod holds;
 pub(crate) mod item;
-pub(crate) mod mail_moves;
+pub mod owners;
 pub mod read;
+mod rollback;
+pub(crate) mod tombstone;
 
+pub use address::Mailboxes;
 pub use apply::apply;
 pub use draft::Draft;
 pub(crate) use draft::{ENGINES, PRESENCES};
@@ -29,6 +33,7 @@ use meshstore_api::{
     Result, limits,
     model::{Principal, topology::Note},
 };
+pub use rollback::Rollback;
 
 use crate::check::check_length;
 

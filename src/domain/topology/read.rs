@@ -14,7 +14,7 @@ use meshstore_core::View;
 
 use super::{
     draft::{Draft, HeadState, READ_BATCH, SCOPE},
-    item,
+    item, owners,
 };
 use crate::{
     check::stored,
@@ -28,29 +28,14 @@ pub fn get(view: &View, field: &str, kind: ItemKind, id: &str) -> Result<Stored<
     Ok(stored(&record, item::decode(view, &key, &record)?))
 }
 
-/// Reads an item by its name; a node by its address, or by `MESH/NAME`. Errors: `InvalidArgument`; `NotFound`.
+/// Reads an item by its name; a node by its address, its alias, or `MESH/NAME`. Errors: `InvalidArgument`; `NotFound`.
 pub fn by_name(view: &View, kind: ItemKind, name: &str) -> Result<Stored<Item>> {
     let draft = Draft::open_anyway(view)?;
     let id = match kind {
-        ItemKind::Node => node_id_for(view, &draft, name)?,
+        ItemKind::Node => owners::named(view, name)?.map(|owner| owner.node_id.clone()),
         _ => draft.find_by_name(kind, name)?.map(|existing| existing.id().to_owned()),
     };
     get(view, "name", kind, &id.ok_or_else(|| item::missing(kind, name))?)
-}
-
-fn node_id_for(view: &View, draft: &Draft<'_>, text: &str) -> Result<Option<String>> {
-    if let Some(node) = node_at(view, text)? {
-        return Ok(Some(node.value.id));
-    }
-    // Both names may contain slashes.
-    for (mesh, name) in text.match_indices('/').filter_map(|(at, _)| text.get(..at).zip(text.get(at + 1..))) {
-        if let Some(mesh) = draft.mesh_named(mesh)?
-            && let Some(id) = node_id_in_mesh(view, &mesh.id, name)?
-        {
-            return Ok(Some(id));
-        }
-    }
-    Ok(None)
 }
 
 /// The id of the node of a mesh that has this name, if there is one.

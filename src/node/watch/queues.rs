@@ -76,13 +76,17 @@ pub struct Activity {
     pub redeliveries: Rate,
     /// Acknowledged entries.
     pub acknowledgements: Rate,
+    /// The sum of the times from the arrival of an entry to its first delivery, in milliseconds.
+    pub waited_ms: u64,
     /// When it was last changed.
     updated_at: Option<Instant>,
 }
 
-/// An exponential moving average of events per second.
+/// A count of events, and their exponential moving average per second.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rate {
+    /// The events so far.
+    pub total: u64,
     per_second: f64,
     at: Option<Instant>,
 }
@@ -92,7 +96,7 @@ impl Rate {
     pub fn add(&mut self, events: usize) {
         if events > 0 {
             let per_second = self.per_second() + events as f64 / RATE_WINDOW.as_secs_f64();
-            *self = Self { per_second, at: Some(Instant::now()) };
+            *self = Self { total: self.total + events as u64, per_second, at: Some(Instant::now()) };
         }
     }
 
@@ -188,6 +192,12 @@ impl Queues {
     pub fn expects_consumer(&self, queue: &Queue) -> bool {
         let was_active = queue.consumers().activity.updated_at.is_some_and(|at| at.elapsed() < CALL_GAP);
         was_active || lock(&self.took_over_at).is_some_and(|at| at.elapsed() < FAILOVER_GRACE)
+    }
+
+    /// Whether a queue has had a receive call lately.
+    pub fn has_had_consumer(&self, name: &[u8]) -> bool {
+        let queue = lock(&self.by_name).get(name).cloned();
+        queue.is_some_and(|queue| queue.consumers().activity.updated_at.is_some_and(|at| at.elapsed() < IDLE_RETENTION))
     }
 
     /// Notes that this node has become the leader.

@@ -29,6 +29,7 @@ use tokio::time::Instant;
 use tonic::{Response, Status, metadata::MetadataMap};
 
 use super::{
+    addresses::{self, Addressed, Resolved},
     authorise::{AccessCheck, FENCE_HEADER},
     load_limits::{Memory, Part},
     request::{Head, Request},
@@ -56,6 +57,7 @@ pub(crate) struct Call {
     /// number.
     pub(crate) request_hash: Option<u64>,
     pub(crate) memory: Memory,
+    resolved: Resolved,
 }
 
 impl Call {
@@ -76,6 +78,20 @@ impl Call {
         // Only calls that go to the leader have a sequence number in a session.
         let request_hash = head.rpc.needs_leader().then(|| message.request_hash()).flatten();
         Ok((Self::admit(head, needed, request_hash).await?, message))
+    }
+
+    /// Like [`open`](Self::open), and gives the request the [addresses] of the nodes that it names.
+    pub(crate) async fn open_addressed<T: RequiredPermissions + Addressed>(
+        node: &Node,
+        request: Request<T>,
+    ) -> Result<(Self, T)> {
+        let Request { head, mut message } = request;
+        let is_write = head.rpc.needs_leader();
+        // Hashed first, since a retry is the same call even if a node was renamed in between.
+        let request_hash = is_write.then(|| message.request_hash()).flatten();
+        let resolved = addresses::resolve(node, message.names(), is_write, head.deadline()?).await?;
+        let needed = head.access_check.as_ref().map_or_else(Vec::new, |check| message.required_rules(check.access));
+        Ok((Self { resolved, ..Self::admit(head, needed, request_hash).await? }, message))
     }
 
     /// The part of [`open`](Self::open) that is compiled once for all types of requests.
@@ -114,6 +130,7 @@ impl Call {
             permit,
             request_hash,
             memory: head.memory,
+            resolved: Resolved::default(),
         })
     }
 
@@ -135,6 +152,7 @@ impl Call {
             permit: None,
             request_hash: None,
             memory: Memory::default(),
+            resolved: Resolved::default(),
         }
     }
 
@@ -302,6 +320,9 @@ impl Call {
         };
         let (view, stamp) = target.read(mode, exact, self.deadline).await?;
         self.check_permit()?;
+        if exact.is_none() && self.transaction.is_none() {
+            self.resolved.check(&view)?;
+        }
         if options.keep {
             target.keep_for_pages(&view);
         }

@@ -15,6 +15,7 @@
 //! Two checks need the decoded request, and so run with the handler: [`audit`] records the call, and opening it as a [`call`] checks
 //! its [`required_permissions`].
 
+pub(crate) mod addresses;
 pub(crate) mod audit;
 pub mod authenticate;
 pub mod authorise;

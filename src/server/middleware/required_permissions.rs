@@ -211,7 +211,7 @@ needs! {
 // These show the mailboxes that the caller may read. Their handlers call `Call::readable_mailboxes`.
 needs! {
     |_request, _access| vec![];
-    ListMailboxesRequest CountMailboxesRequest ListMailboxActivityRequest
+    ListMailboxesRequest CountMailboxesRequest ListMailboxActivityRequest TraceMessageRequest
 }
 
 needs! {

@@ -69,8 +69,9 @@ pub fn handlers(node: &Arc<Node>, state: ServiceState) -> Handlers {
     let auditor = Auditor::new(node(), trail);
     let broker = documents::Broker::new(node(), searches(), insight.queries.clone());
     let mut handlers = Handlers::default();
-    handlers.mesh(&Arc::new(mesh::Mesh::new(node())));
-    handlers.mailbox(&Arc::new(mailbox::Mailbox::new(node(), searches())));
+    let meshes = Arc::default();
+    handlers.mesh(&Arc::new(mesh::Mesh::new(node(), Arc::clone(&meshes))));
+    handlers.mailbox(&Arc::new(mailbox::Mailbox::new(node(), searches(), meshes)));
     let storage = kv::Storage::new(node(), transactions.clone(), searches());
     let audits_etcd = etcd.is_audited;
     match audits_etcd {

@@ -82,7 +82,7 @@ impl Presence {
         &self,
         call: Call,
         attempt: Option<v1::Attempt>,
-        ttl_ms: u64,
+        request: &Join,
         join: impl Fn(&View, u64) -> Result<(Write, topology::Node)>,
     ) -> RpcResult<v1::JoinPresenceResponse> {
         let decide = |view: &View| {
@@ -111,21 +111,27 @@ impl Presence {
             revision: done.revision,
             leader_id: self.node.id(),
             lease,
-            ttl_ms,
+            ttl_ms: request.ttl_ms,
             fence: Some(v1::Fence { lock, token }),
             mesh_id,
             node_id,
+            address: request.node.clone(),
         }))
     }
 }
 
 impl handlers::Presence for Presence {
     async fn join(self: Arc<Self>, request: Request<v1::JoinPresenceRequest>) -> RpcResult<v1::JoinPresenceResponse> {
-        let (call, v1::JoinPresenceRequest { attempt, mesh, node, ttl_ms, state_json }) = Call::open(request).await?;
+        let name = request.message.node.clone();
+        let (call, v1::JoinPresenceRequest { attempt, mesh, node, ttl_ms, state_json, without_handler }) =
+            Call::open_addressed(&self.node, request).await?;
         let ttl_ms = if ttl_ms == 0 { limits::PRESENCE_TTL_DEFAULT_MS } else { ttl_ms };
-        let join = Join { mesh, node, ttl_ms, state_json };
+        let join = Join { mesh, node, name, ttl_ms, state_json };
         let principal = call.principal.clone();
-        self.admit(call, attempt, ttl_ms, |view, lease_id| presence::join(view, &principal, lease_id, &join)).await
+        self.admit(call, attempt, &join, |view, lease_id| {
+            presence::join(view, &principal, lease_id, &join, without_handler)
+        })
+        .await
     }
 
     async fn start_engine(
@@ -135,10 +141,11 @@ impl handlers::Presence for Presence {
         // The attempts of one call differ in this field, so it must not be part of the request's hash.
         let running_ms = std::mem::take(&mut request.message.running_ms);
         let started_at_ms = self.node.wall_ms().saturating_sub(running_ms);
-        let (call, request) = Call::open(request).await?;
+        let name = request.message.node.clone();
+        let (call, request) = Call::open_addressed(&self.node, request).await?;
         let ttl_ms = if request.ttl_ms == 0 { limits::PRESENCE_TTL_DEFAULT_MS } else { request.ttl_ms };
         let start = Start {
-            join: Join { mesh: request.mesh, node: request.node, ttl_ms, state_json: request.state_json },
+            join: Join { mesh: request.mesh, node: request.node, name, ttl_ms, state_json: request.state_json },
             process: Process { instance: request.instance, started_at_ms },
             previous_token: request.previous_token,
             node_id: request.node_id,
@@ -149,11 +156,12 @@ impl handlers::Presence for Presence {
         };
         let principal = call.principal.clone();
         let join = |view: &View, lease_id| start.decide(view, &principal, lease_id, self.node.wall_ms());
-        self.admit(call, request.attempt, ttl_ms, join).await
+        self.admit(call, request.attempt, &start.join, join).await
     }
 
     async fn advertise(self: Arc<Self>, request: Request<v1::AdvertiseRequest>) -> RpcResult<v1::WriteResponse> {
-        let (call, v1::AdvertiseRequest { attempt, node, token, services }) = Call::open(request).await?;
+        let (call, v1::AdvertiseRequest { attempt, node, token, services }) =
+            Call::open_addressed(&self.node, request).await?;
         let reporter = Reporter { node, token };
         let services = list::try_convert("services", services)?;
         call.change(&self.node, attempt, |view| engine::advertise(view, &reporter, &services)).await
@@ -163,7 +171,8 @@ impl handlers::Presence for Presence {
         self: Arc<Self>,
         request: Request<v1::ReportLinksRequest>,
     ) -> RpcResult<v1::ReportLinksResponse> {
-        let (call, v1::ReportLinksRequest { attempt, node, token, links: reports }) = Call::open(request).await?;
+        let (call, v1::ReportLinksRequest { attempt, node, token, links: reports }) =
+            Call::open_addressed(&self.node, request).await?;
         let reporter = Reporter { node, token };
         let reports = links(reports)?;
         let decide = |view: &View| {
@@ -180,14 +189,15 @@ impl handlers::Presence for Presence {
         self: Arc<Self>,
         request: Request<v1::ReportRevisionRequest>,
     ) -> RpcResult<v1::WriteResponse> {
-        let (call, v1::ReportRevisionRequest { attempt, node, token, revision, failure }) = Call::open(request).await?;
+        let (call, v1::ReportRevisionRequest { attempt, node, token, revision, failure }) =
+            Call::open_addressed(&self.node, request).await?;
         let reporter = Reporter { node, token };
         let report = |view: &View| presence::report_revision(view, &reporter, revision, failure.as_deref());
         call.change(&self.node, attempt, report).await
     }
 
     async fn show(self: Arc<Self>, request: Request<v1::ShowPresenceRequest>) -> RpcResult<v1::ShowPresenceResponse> {
-        let (call, v1::ShowPresenceRequest { read, node }) = Call::open(request).await?;
+        let (call, v1::ShowPresenceRequest { read, node }) = Call::open_addressed(&self.node, request).await?;
         call.read(&self.node, read, None, |view| presence::show(view, &node)).await
     }
 
@@ -237,7 +247,7 @@ impl handlers::Presence for Presence {
     }
 
     async fn paths(self: Arc<Self>, request: Request<v1::PathsRequest>) -> RpcResult<v1::PathsResponse> {
-        let (call, request) = Call::open(request).await?;
+        let (call, request) = Call::open_addressed(&self.node, request).await?;
         let options = request.options()?;
         let paths = |view: &View| -> Result<_> { graph::paths(view, &request.from, &request.to, &options) };
         call.read(&self.node, request.read, None, paths).await

@@ -144,8 +144,20 @@ async fn every_metric_in_the_dashboard_and_the_docs_is_exported() {
     client.state().get("key").await.unwrap();
     client.clone().with_read(ReadMode::AtLeast(1)).state().get("key").await.unwrap();
     assert!(client.state().get("no such key").await.is_err());
+    // A mailbox with a delivery, which has missed a publication.
+    let audit = client.mailbox("audit");
+    client
+        .mailboxes()
+        .subscribe(meshstore::client::mailbox::Subscription::new("audit", "news").with_max_pending(1))
+        .await
+        .unwrap();
+    for _ in 0..2 {
+        audit.publish("news", "").await.unwrap();
+    }
+    drop(audit.next().await.unwrap());
     let node = cluster.nodes.iter().find(|node| node.id == leader).unwrap();
     let (_, text) = http_get(&node.http, "/metrics").await.unwrap();
+    assert!(text.contains(r#"meshstore_queue_discarded_total{mailbox="audit",cause="missed"} 1"#));
     let shown: BTreeSet<&str> = text
         .lines()
         .filter(|line| !line.starts_with('#'))

@@ -2,9 +2,11 @@
 //! through faults.
 
 mod health;
+mod owners;
 mod requests;
 mod routing;
 mod succession;
+mod traces;
 
 use std::time::Duration;
 

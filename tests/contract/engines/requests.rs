@@ -163,7 +163,7 @@ fn an_abandoned_request_and_a_late_reply_leave_nothing() {
         delivery.nack(HOUR).await.unwrap();
         sleep(15 * SECOND).await;
         assert!(matches!(delivery.reply("late").await, Err(Error::NotFound { .. })));
-        assert_eq!(lab.client.mailboxes().list_all("").await.unwrap(), []);
+        assert_eq!(jobs.status().await.unwrap().depth(), 0);
     });
 }
 

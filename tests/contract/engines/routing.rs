@@ -24,7 +24,9 @@ async fn strand_at_b(lab: &Lab, count: usize, ordering_key: &str) -> Presence {
     let b = lab.client.presence(MESH, "b").join().await.unwrap();
     let mail = numbered(count, "d").into_iter().map(|mail| mail.with_ordering_key(ordering_key));
     lab.client.mailboxes().commit_mail(mail.collect::<Vec<_>>()).await.unwrap();
-    until("b has the mail", async || (lab.node("b").await.backlog?.messages == count as u64).then_some(())).await;
+    // Only one message of an ordering key is on its way.
+    let on_their_way = if ordering_key.is_empty() { count as u64 } else { 1 };
+    until("b has the mail", async || (lab.node("b").await.backlog?.messages == on_their_way).then_some(())).await;
     b
 }
 
@@ -35,7 +37,15 @@ async fn assert_arrive_once(lab: &Lab, receiver: &mut Running, count: usize) {
     }
     sleep(5 * SECOND).await;
     assert!(receiver.handled.is_empty());
-    assert_eq!(lab.client.mailboxes().list_all("").await.unwrap(), []);
+    assert!(
+        lab.client
+            .mailboxes()
+            .list_all("")
+            .await
+            .unwrap()
+            .iter()
+            .all(|status| status.depth() + status.dead_letters == 0)
+    );
 }
 
 #[test]
@@ -129,6 +139,21 @@ fn mail_in_transit_at_a_removed_node_takes_another_path() {
 }
 
 #[test]
+fn mail_takes_another_path_after_its_last_two_nodes_have_failed() {
+    with_mesh("a-b b-c c-d a-e e-f f-g g-d", async |lab| {
+        let [_a, b, mut d] = lab.start_all(["a", "b", "d"]).await;
+        let _c = lab.client.presence(MESH, "c").join().await.unwrap();
+        let mail: Vec<_> = numbered(2, "d").into_iter().map(|mail| mail.with_ordering_key("key")).collect();
+        lab.client.mailboxes().commit_mail(mail).await.unwrap();
+        until("c has the mail", async || (lab.node("c").await.backlog?.messages == 1).then_some(())).await;
+        b.stop().await;
+        lab.client.topology().apply(spec("a-e e-f f-g g-d"), None).await.unwrap();
+        let _others = lab.start_all(["e", "f", "g"]).await;
+        assert_arrive_once(lab, &mut d, 2).await;
+    });
+}
+
+#[test]
 fn no_mail_passes_through_an_engine_without_a_handler() {
     with_mesh(SQUARE, async |lab| {
         let [a, _c, mut d] = lab.start_all(["a", "c", "d"]).await;
@@ -195,7 +220,7 @@ fn mail_waits_while_the_next_mailbox_is_full() {
 
 #[test]
 fn the_origin_is_notified_of_undeliverable_mail() {
-    with_mesh("a-b b-c c-d d-e", async |lab| {
+    with_mesh("a-b b-c c-d", async |lab| {
         let _b = Running::start(&lab.restricted_to("b").await, "b", |options| options).await;
         let [mut a, _c] = lab.start_all(["a", "c"]).await;
         let to = |destination| Mail::new("a", "a", "text").with_destination(destination).with_correlation_id("7");
@@ -211,11 +236,7 @@ fn the_origin_is_notified_of_undeliverable_mail() {
                 [&id, reason, node, "7"]
             );
         }
-        a.engine.route("e", "its destination is removed", None).await.unwrap();
-        until_parked(lab, "a", 1).await;
-        lab.client.topology().apply(spec("a-b b-c c-d"), None).await.unwrap();
-        assert_eq!(a.next_notice().await.reason, "no-such-node");
-        assert_eq!(lab.node("a").await.backlog.unwrap().dead_letters, 2);
+        assert_eq!(lab.node("a").await.backlog.unwrap().dead_letters, 1);
         assert!(a.handled.is_empty() && a.notices.is_empty());
     });
 }

@@ -92,7 +92,9 @@ impl Case {
     pub(super) fn swept(&mut self, reclaim: bool, guards: Vec<Compare>, transaction: Transaction) -> bool {
         let is_expected = |operation: &Operation| match operation {
             Operation::Delete { .. } => true,
-            Operation::Add { key, .. } => !reclaim && key.scope().keyspace == keyspace::DISCARDED_MAIL,
+            Operation::Add { key, .. } | Operation::PutStamped { prefix: key, .. } => {
+                !reclaim && key.scope().keyspace == keyspace::DISCARDED_MAIL
+            }
             _ => false,
         };
         assert!(!transaction.then.is_empty() && transaction.then.iter().all(is_expected));

@@ -17,7 +17,7 @@ const STORE_HEADER_PREFIX: &str = "meshstore-";
 pub const SERVICE_HEADER: &str = "meshstore-service";
 /// The reply header that carries the handler's error.
 pub const ERROR_HEADER: &str = "meshstore-error";
-/// The header of a non-delivery notice that gives the reason: `expired`, `no-such-node` or `hop-limit`.
+/// The header of a non-delivery notice that gives the reason: `expired`, `no-such-node`, `hop-limit` or `dead-letter`.
 pub const UNDELIVERABLE_HEADER: &str = "meshstore-undeliverable";
 /// The header of a non-delivery notice that gives the id of the undelivered message.
 pub const MESSAGE_ID_HEADER: &str = "meshstore-message-id";
@@ -51,7 +51,7 @@ pub struct Envelope {
     /// The sender of the content. The node sets it when the message has a destination or is forwarded. Naming another needs the
     /// permission to send as that name.
     pub origin: String,
-    /// The final receiver. The store does not route by it.
+    /// The final receiver, towards which running engines route the message.
     pub destination: String,
     /// A message that is forwarded more often than this arrives as a dead letter. With a destination, the default is
     /// 64.
@@ -223,8 +223,8 @@ pub struct MailReceipt {
     pub duplicate: bool,
     /// The number of subscribers that got a publication.
     pub subscribers: u32,
-    /// The number of subscribers that missed it: their mailboxes are full or would not keep it for its delay, or they may no
-    /// longer read the subject.
+    /// The number of subscribers that missed it: their mailboxes are full or would not keep it for its delay, they may no
+    /// longer read the subject, or their nodes were removed.
     pub missed: u32,
 }
 
@@ -294,6 +294,8 @@ pub struct Subscription {
     pub lease: u64,
     /// The mailbox misses publications while it has this many messages; 0: 100,000.
     pub max_pending: u64,
+    /// A running engine has declared it. The node's next engine ends it, unless that declares it, too.
+    pub declared: bool,
 }
 
 impl Subscription {
@@ -315,8 +317,7 @@ impl Subscription {
     }
 }
 
-/// The address of a node whose name is already used in another mesh. For all other nodes the address is the name. The address
-/// names the node's mailbox, state, presence and grants.
+/// `MESH/NAME`, which names a node from anywhere. It is also the address of a node whose name another mailbox had.
 pub fn qualified_address(mesh: &str, node: &str) -> String {
     format!("{mesh}/{node}")
 }

@@ -56,7 +56,7 @@ pub struct Nack {
     pub delay_ms: u64,
     /// Whether they become dead letters immediately.
     pub dead_letter: bool,
-    /// The reason. It is shown with any messages that become dead letters.
+    /// The reason. It is recorded as the last error of the messages.
     pub reason: String,
 }
 
@@ -157,7 +157,7 @@ pub struct DiscardedMail {
     /// Deleted because of their own expiry, or the mailbox's `max_age_ms`.
     pub expired: u64,
     /// Publications that were not stored because the mailbox was full or would not keep them for their delay, or because its
-    /// subscriber could no longer read the subject.
+    /// subscriber could no longer read the subject, or its node was removed.
     pub missed: u64,
 }
 
@@ -174,4 +174,52 @@ pub struct MailboxActivity {
     pub acknowledgements_per_second: f64,
     /// Deliveries of messages that were delivered before.
     pub redeliveries_per_second: f64,
+}
+
+/// What the store knows of a message, or of the copies of a publication.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MessageTrace {
+    /// Empty if the message was acknowledged, deleted or never sent, or if its discard is no longer on record.
+    pub fates: Vec<MessageFate>,
+    /// Its arrivals, the oldest first. Empty unless the history of messages is kept.
+    pub hops: Vec<MessageHop>,
+}
+
+/// Where a message is, or how it has ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MessageFate {
+    /// The id of the message.
+    pub id: String,
+    /// The mailbox that has it, or had it last.
+    pub mailbox: String,
+    /// In its mailbox: `waiting`, `delayed`, `blocked`, `parked`, `claimed` or `dead`. Discarded: `expired`, `dropped`, `purged` or
+    /// `missed`. With a history also `deleted`, which includes acknowledged.
+    pub state: String,
+    /// Why, in a sentence for people.
+    pub explanation: String,
+    /// When it arrived in the mailbox, or when it ended, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// The sender of its last hop.
+    pub sender: String,
+    /// The sender of its content.
+    pub origin: String,
+    /// How often it was forwarded.
+    pub hops: u32,
+    /// How often it was delivered from this mailbox; 0 once it has ended.
+    pub delivery_count: u32,
+    /// Why its last delivery failed; empty if none did.
+    pub last_error: String,
+}
+
+/// The arrival of a message in a mailbox.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MessageHop {
+    /// Who sent or forwarded it.
+    pub sender: String,
+    /// Where it arrived.
+    pub mailbox: String,
+    /// The revision that stored it there.
+    pub revision: u64,
+    /// When, in milliseconds since 1970.
+    pub at_ms: u64,
 }

@@ -27,6 +27,10 @@ const FLOOR_RELEASE: &str = "0.1.6";
 pub const CHAIN_OF_READS: u32 = 27;
 /// A mailbox stores only the settings that it does not inherit, in a form that the previous release cannot read.
 pub const INHERITED_SETTINGS: u32 = 27;
+/// A renamed node keeps its address, which the previous release would not find under the new name.
+pub const LASTING_ADDRESSES: u32 = 27;
+/// Delays run in wall time, and claims name their consumer. The previous release could read neither.
+pub const DETAILED_QUEUE_ENTRIES: u32 = 27;
 /// The highest level that this binary supports.
 pub const LEVEL: u32 = CHAIN_OF_READS;
 

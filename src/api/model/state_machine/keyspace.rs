@@ -143,9 +143,10 @@ pub const SUBSCRIPTIONS: Keyspace = 0x55;
 /// copies' ids.
 pub const PUBLICATIONS: Keyspace = 0x56;
 /// Counters of the messages that no consumer will get (i64): `cause u8 | mailbox`. The empty name counts all mailboxes.
+/// In scope 1, the latest discards: `revision u64 BE | ordinal u32 BE`.
 pub const DISCARDED_MAIL: Keyspace = 0x57;
-/// Pending work on the mail of renamed and removed nodes: `revision u64 BE | ordinal u32 BE`. Also their former addresses:
-/// `FF | address`.
+/// The addresses of removed nodes: `FF | address`. Also the moves of mail that an earlier release has left unfinished:
+/// `revision u64 BE | ordinal u32 BE`.
 pub const MAIL_MOVES: Keyspace = 0x58;
 /// The services and settings of a running engine, by the id of its node. They reference its presence.
 pub const ENGINES: Keyspace = 0x59;
@@ -216,14 +217,25 @@ pub const INDEX_MESSAGE_UNLISTED: u32 = 10;
 pub const INDEX_MESSAGE_EXPIRY: u32 = 11;
 /// Index: subscriptions by mailbox: `escaped mailbox`.
 pub const INDEX_SUBSCRIPTION_MAILBOX: u32 = 12;
-/// Index: routed messages: `escaped id of the current node | escaped previous hop` while in transit, and one escaped
+/// Index: routed messages: `escaped id of the current node | escaped first hop` while in transit, and one escaped
 /// empty name at the origin and the destination.
 pub const INDEX_MESSAGE_ROUTED: u32 = 13;
+/// Index: the records of discards, by message: `escaped id`.
+pub const INDEX_DISCARD_MESSAGE: u32 = 14;
+/// Index: the subscriptions that running engines have declared: `escaped mailbox`.
+pub const INDEX_SUBSCRIPTION_DECLARED: u32 = 15;
+/// Index: the tombstones of renamed nodes, by their last names: `mesh id/name`, and `/name` for an alias.
+pub const INDEX_TOMBSTONE_NAME: u32 = 16;
+/// Index: meshes, by the names that they had before.
+pub const INDEX_MESH_FORMER_NAME: u32 = 17;
 
 /// Indexes that are ordered by arrival like the [`QUEUE_INDEXES`], but not counted. An entry key ends with `ordinal u32 BE`.
 pub const ARRIVAL_INDEXES: std::ops::Range<u32> = 256..QUEUE_INDEXES.start;
 /// Arrival index: messages with an ordering key that are not dead letters: `escaped to | escaped ordering key | ordinal`.
 pub const INDEX_MESSAGE_ORDER: u32 = 256;
+/// Arrival index: routed messages with an ordering key that are on their way, and so not in [`INDEX_MESSAGE_ORDER`]:
+/// `escaped first mailbox | escaped ordering key | ordinal`.
+pub const INDEX_MESSAGE_IN_TRANSIT: u32 = 257;
 
 /// Indexes that are ordered by arrival, and counted. An entry key is `escaped queue | anything | ordinal u32 BE`. The core stores
 /// it with the `mod_revision` of its record (u64 BE) before the ordinal, and counts the entries of each queue.
@@ -235,7 +247,7 @@ pub const QUEUE_INDEXES: std::ops::Range<u32> = 512..FIRST_DYNAMIC_SCOPE;
 pub const INDEX_MESSAGE_READY: u32 = 512;
 /// Queue index: messages that a consumer has claimed: `escaped to | log time u64 BE at which the claim expires | ordinal`.
 pub const INDEX_MESSAGE_CLAIMED: u32 = 513;
-/// Queue index: messages that wait for the end of a delay: `escaped to | log time u64 BE at which it ends | ordinal`.
+/// Queue index: messages that wait for the end of a delay: `escaped to | time u64 BE at which it ends | ordinal`.
 pub const INDEX_MESSAGE_DELAYED: u32 = 514;
 /// Queue index: dead letters: `escaped to | ordinal`.
 pub const INDEX_MESSAGE_DEAD: u32 = 515;
@@ -252,6 +264,8 @@ pub const UNIQUE_REGION_NAME: u32 = 2;
 pub const UNIQUE_NODE_NAME: u32 = 3;
 /// Unique: routes by source and target: `escaped source id | target id`.
 pub const UNIQUE_ROUTE_ENDS: u32 = 4;
+/// Unique: the names under which renamed nodes are known outside of their mesh.
+pub const UNIQUE_NODE_ALIAS: u32 = 5;
 
 /// A readable label for a keyspace: its name, or its number if this binary does not know it.
 pub fn label(keyspace: Keyspace) -> String {

@@ -390,8 +390,12 @@ impl Operation {
             {
                 false
             }
-            // Deleting old mail must be able to update its counters.
-            Self::Add { key, .. } if key.scope().keyspace == keyspace::DISCARDED_MAIL => false,
+            // Deleting old mail must be able to count and record that.
+            Self::Add { key, .. } | Self::PutStamped { prefix: key, .. }
+                if key.scope().keyspace == keyspace::DISCARDED_MAIL =>
+            {
+                false
+            }
             // Compacting a history, or erasing, frees space.
             Self::Put { key, .. }
                 if matches!(key.scope().keyspace, keyspace::HISTORIES | keyspace::ETCD | keyspace::ERASURE) =>

@@ -9,7 +9,7 @@ use crate::{
 impl From<UploadHeader> for v1::LargeMessageHeader {
     fn from(header: UploadHeader) -> Self {
         let UploadHeader { message, size, chunks, crc32c } = header;
-        Self { attempt: None, message: Some(message.into()), size, chunks, crc32c }
+        Self { attempt: None, message: Some(message.into()), size, chunks, crc32c, mail: None }
     }
 }
 
@@ -17,7 +17,7 @@ impl TryFrom<v1::LargeMessageHeader> for UploadHeader {
     type Error = Error;
 
     fn try_from(header: v1::LargeMessageHeader) -> Result<Self> {
-        let v1::LargeMessageHeader { attempt: _, message, size, chunks, crc32c } = header;
+        let v1::LargeMessageHeader { message, size, chunks, crc32c, .. } = header;
         Ok(Self { message: required("header.message", message)?.into(), size, chunks, crc32c })
     }
 }

@@ -14,7 +14,7 @@ convert_struct!(Envelope <=> Envelope {
     headers, origin, destination, hop_limit, hops, expires_at_ms, reply_to, correlation_id, ordering_key, subject,
 });
 convert_struct!(MailReceipt <=> MailReceipt { id, duplicate, subscribers, missed });
-convert_struct!(Subscription <=> Subscription { mailbox, subject, lease, max_pending });
+convert_struct!(Subscription <=> Subscription { mailbox, subject, lease, max_pending, declared });
 convert_struct!(SentMessage <=> SentMessage { id, duplicate });
 convert_page!(ListSubscriptionsResponse, subscriptions, Subscription);
 

@@ -1,12 +1,12 @@
 //! Conversions of mailboxes: deliveries, dead letters, settings and counts.
 
-use super::{expected, mail::split_envelope, present, stored, v1, version_of};
+use super::{expected, list, mail::split_envelope, present, stored, v1, version_of};
 use crate::{
     Error, Result,
     model::{
         mailbox::{
             Claim, ClaimedMessage, DeadLetter, DiscardedMail, MailboxActivity, MailboxSettings, MailboxStatus,
-            MailboxTotals, Receive, WhenFull,
+            MailboxTotals, MessageFate, MessageHop, MessageTrace, Receive, WhenFull,
         },
         mesh::{Message, Stored},
     },
@@ -27,6 +27,20 @@ read_response!(ShowMailboxResponse, (MailboxStatus, MailboxSettings), |(status, 
     status: Some(status.into()),
     settings: Some(settings.into()),
 });
+convert_struct!(MessageFate <=> MessageFate {
+    id, mailbox, state, explanation, at_ms, sender, origin, hops, delivery_count, last_error,
+});
+convert_struct!(MessageHop <=> MessageHop { sender, mailbox, revision, at_ms });
+read_response!(TraceMessageResponse, MessageTrace, |trace| Self {
+    fates: list::convert(trace.fates),
+    hops: list::convert(trace.hops),
+});
+
+impl From<v1::TraceMessageResponse> for MessageTrace {
+    fn from(response: v1::TraceMessageResponse) -> Self {
+        Self { fates: list::convert(response.fates), hops: list::convert(response.hops) }
+    }
+}
 
 /// The inverse of [`split_envelope`] and [`version_of`]. Errors: `Unexpected` if the response is incomplete.
 fn stored_message(

@@ -40,7 +40,7 @@ pub(crate) struct Receive {
     /// End the claims when this lease ends, too
     #[arg(long, value_name = "ID")]
     lease: Option<u64>,
-    /// Acknowledge the messages once they are printed. Content over 1 MiB is not printed, so such messages stay claimed
+    /// Acknowledge the messages once they are printed
     #[arg(long)]
     ack: bool,
 }
@@ -118,10 +118,8 @@ impl Receive {
             mailbox.release_in_background(deliveries.iter().map(Delivery::claim).collect());
             return Err(failure);
         }
-        let printed = deliveries.iter().filter(|delivery| delivery.message().large.is_none());
-        let claims: Vec<Claim> = printed.map(Delivery::claim).collect();
-        if self.ack && !claims.is_empty() {
-            signals.interrupt(mailbox.ack(claims)).await??;
+        if self.ack {
+            signals.interrupt(mailbox.ack(deliveries.iter().map(Delivery::claim))).await??;
         }
         Ok(())
     }

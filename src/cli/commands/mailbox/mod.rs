@@ -15,7 +15,7 @@ use crate::{failure::Failure, input::paging::Paging, session::Session};
 pub(crate) enum Command {
     /// Send a message to a mailbox
     #[command(
-        after_help = "Pass CONTENT as text, @FILE to read a file, or - to read standard input. For more than 1 MiB use `message store`.\n\nExamples:\n  meshstore mailbox send --from node-1 --to node-2 hello\n  meshstore mailbox send --from shop --to billing --dedup-key order-17 @order.json\n  meshstore mailbox send --from ams --to fra --destination lis --ttl 1m hello"
+        after_help = "Pass CONTENT as text, @FILE to read a file, or - to read standard input.\n\nExamples:\n  meshstore mailbox send --from node-1 --to node-2 hello\n  meshstore mailbox send --from shop --to billing --dedup-key order-17 @order.json\n  meshstore mailbox send --from ams --to fra --destination lis --ttl 1m hello"
     )]
     Send(send::Send),
     /// Send a message to each mailbox that subscribes to a subject
@@ -42,7 +42,7 @@ pub(crate) enum Command {
     /// Extend claims
     #[command(after_help = "Example:\n  meshstore mailbox extend node-2 m-7:5629499534213 --claim 5m")]
     Extend(consume::Extend),
-    /// List the mailboxes that have messages, with their depths
+    /// List the mailboxes that have messages or have discarded some, with their depths
     #[command(after_help = "Example:\n  meshstore mailbox list --prefix node-")]
     List {
         /// List only names that begin with this text
@@ -72,7 +72,7 @@ pub(crate) enum Command {
     },
     /// Requeue dead letters
     #[command(
-        after_help = "Examples:\n  meshstore mailbox redrive node-2 m-7\n  meshstore mailbox redrive node-2 --all"
+        after_help = "Examples:\n  meshstore mailbox redrive node-2 m-7\n  meshstore mailbox redrive node-2 --all --to node-3"
     )]
     Redrive {
         /// Name of the receiver
@@ -83,6 +83,9 @@ pub(crate) enum Command {
         /// Requeue all dead letters
         #[arg(long, conflicts_with = "ids")]
         all: bool,
+        /// Put them at the end of this mailbox instead
+        #[arg(long, value_name = "MAILBOX")]
+        to: Option<String>,
     },
     /// Delete all messages of a mailbox, claimed ones and dead letters included
     #[command(
@@ -132,9 +135,14 @@ impl Command {
             Self::Show { mailbox } => inspect::show(session, mailbox).await,
             Self::Configure(configure) => configure.run(session).await,
             Self::DeadLetters { mailbox, paging } => inspect::dead_letters(session, mailbox, &paging).await,
-            Self::Redrive { mailbox, ids, all } => {
+            Self::Redrive { mailbox, ids, all, to } => {
                 let mailbox = session.writer()?.mailbox(mailbox);
-                let count = if all { mailbox.redrive_all().await? } else { mailbox.redrive(ids).await? };
+                let count = match (to, all) {
+                    (None, true) => mailbox.redrive_all().await?,
+                    (None, false) => mailbox.redrive(ids).await?,
+                    (Some(to), true) => mailbox.redrive_all_to(&to).await?,
+                    (Some(to), false) => mailbox.redrive_to(&to, ids).await?,
+                };
                 session.out.print(&json!({ "count": count }), || format!("dead letters put back: {count}"))
             }
             Self::Purge { mailbox, dead_letters } => {

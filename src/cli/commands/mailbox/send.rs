@@ -29,7 +29,7 @@ pub(crate) struct Send {
     dedup_key: Option<String>,
     #[command(flatten)]
     envelope: EnvelopeArgs,
-    /// Content of the message, at most 1 MiB [default: standard input]
+    /// Content of the message, at most 64 MiB, or 1 MiB with --dedup-key [default: standard input]
     #[arg(allow_hyphen_values = true)]
     content: Option<String>,
 }
@@ -57,7 +57,7 @@ pub(crate) struct Publish {
 impl Send {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         let Self { from, to, id, dedup_key, envelope, content } = self;
-        let content = input::bytes_up_to(&input::or_stdin(content)?, limits::VALUE_BYTES)?;
+        let content = input::bytes_up_to(&input::or_stdin(content)?, limits::LARGE_MESSAGE_BYTES)?;
         let mail =
             Mail::new(from, to, content).with_id(id.unwrap_or_default()).with_dedup_key(dedup_key.unwrap_or_default());
         let Committed { revision, receipts } =
@@ -88,7 +88,9 @@ impl Publish {
                 true => format!("not published: it is a duplicate of {}", output::key(&id)),
                 false if session.out.in_transaction => Output::pending_commit(revision),
                 false => {
-                    format!("published at revision {revision} (subscribers reached: {subscribers}, missed: {missed})")
+                    format!(
+                        "published {id} at revision {revision} (subscribers reached: {subscribers}, missed: {missed})"
+                    )
                 }
             })?;
         }

@@ -1,31 +1,23 @@
-//! Resolves node names, which are unique only within a mesh.
-//!
-//! The *address* of a node is its name, or `MESH/NAME` if a node of another mesh had that name first. A command that is
-//! given the mesh accepts the plain name. Other commands accept the address, or `MESH/NAME` for any node.
+//! Shows the *addresses* of nodes, which differ from their names after a rename, or if another mailbox had the name first.
 
-use futures_util::{StreamExt, TryStreamExt, stream};
+use std::collections::BTreeMap;
+
 use meshstore_api::{Error, Result, model::mail::qualified_address};
-use meshstore_client::topology::{Node, Topology};
+use meshstore_client::topology::{Edit, Item, Node, Topology};
 use serde_json::Value;
 
-/// Maximum number of concurrent address lookups.
-const CONCURRENT_LOOKUPS: usize = 32;
-
-/// Looks up a node by its name in a mesh. If the mesh has no such node, falls back to the node with that address in
-/// another mesh, so that the cluster can reject the request with a specific reason.
-pub(super) async fn node_in(topology: &Topology, mesh_id: &str, name: &str) -> Result<Node> {
-    let by_address = topology.node_by_name(name).await.map(|node| node.value);
-    match &by_address {
-        Ok(node) if node.mesh_id != mesh_id => {}
-        Err(Error::NotFound { .. }) => {}
-        _ => return by_address,
+/// Looks up a node by its name in a mesh. If the mesh has no such node, falls back to the node with that address, so that the
+/// cluster can reject the request with a specific reason.
+pub(super) async fn node_in(topology: &Topology, mesh: &str, name: &str) -> Result<Node> {
+    match topology.node_by_name(&qualified_address(mesh, name)).await {
+        Err(Error::NotFound { .. }) => topology.node_by_name(name).await,
+        found => found,
     }
-    let mesh = topology.mesh(mesh_id).await?.value.name;
-    topology.node_by_name(&qualified_address(&mesh, name)).await.map(|node| node.value).or(by_address)
+    .map(|node| node.value)
 }
 
-/// The address of the node with this id and name in a mesh.
-pub(super) async fn of(topology: &Topology, mesh: &str, node_id: &str, name: &str) -> Result<String> {
+/// The address of a node that has just been created.
+pub(super) async fn of_new(topology: &Topology, mesh: &str, node_id: &str, name: &str) -> Result<String> {
     match topology.node_by_name(name).await {
         Ok(owner) if owner.value.id == node_id => Ok(name.into()),
         Ok(_) | Err(Error::NotFound { .. }) => Ok(qualified_address(mesh, name)),
@@ -33,28 +25,24 @@ pub(super) async fn of(topology: &Topology, mesh: &str, node_id: &str, name: &st
     }
 }
 
-/// The addresses of nodes of a mesh, in the same order.
-pub(super) async fn of_all<'a>(
-    topology: &Topology,
-    mesh: &str,
-    nodes: impl Iterator<Item = &'a Node>,
-) -> Result<Vec<String>> {
-    let lookups = stream::iter(nodes).map(|node| of(topology, mesh, &node.id, &node.name));
-    lookups.buffered(CONCURRENT_LOOKUPS).try_collect().await
+/// The addresses of the nodes of a mesh, by their ids.
+pub(super) async fn of_all(topology: &Topology, mesh: &str) -> Result<BTreeMap<String, String>> {
+    Ok(topology.health(mesh).await?.nodes.into_iter().map(|node| (node.node_id, node.address)).collect())
 }
 
-/// Resolves a `MESH/NAME` argument to the node's address. Returns the argument unchanged if the lookup fails, since the
-/// caller may lack permission to read the topology.
-pub(super) async fn resolve(topology: &Topology, argument: String) -> String {
-    if !argument.contains('/') {
-        return argument;
-    }
-    let lookup = async {
-        let node = topology.node_by_name(&argument).await?.value;
-        let mesh = topology.mesh(&node.mesh_id).await?.value.name;
-        of(topology, &mesh, &node.id, &node.name).await
+/// A note for each node that the edits have created with an address other than its name.
+pub(super) async fn notes(topology: &Topology, mesh: &str, edits: &[Edit]) -> Result<Vec<String>> {
+    let created = edits.iter().filter_map(|edit| match edit {
+        Edit { before: None, after: Some(Item::Node(node)) } => Some(node),
+        _ => None,
+    });
+    let created: Vec<&Node> = created.collect();
+    let addresses = if created.is_empty() { BTreeMap::new() } else { of_all(topology, mesh).await? };
+    let note = |node: &Node| {
+        let address = addresses.get(&node.id).filter(|address| **address != node.name)?;
+        Some(format!("another mailbox has the name {}, so the node's address is {address}", node.name))
     };
-    lookup.await.unwrap_or(argument)
+    Ok(created.into_iter().filter_map(note).collect())
 }
 
 /// The display name of a node, with its address if that differs.

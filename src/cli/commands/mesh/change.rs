@@ -170,11 +170,14 @@ pub(crate) enum Change {
         #[command(flatten)]
         attribution: Attribution,
     },
-    /// Restore all meshes as they were at a revision, in one change
-    #[command(after_help = "Example:\n  meshstore mesh rollback 1000 --dry-run")]
+    /// Restore a mesh as it was at a revision, in one change; it keeps its join key
+    #[command(after_help = "Example:\n  meshstore mesh rollback 1000 --mesh staging --dry-run")]
     Rollback {
         /// Revision to restore
         revision: u64,
+        /// Name of the mesh [default: the only one that has changed since]
+        #[arg(long)]
+        mesh: Option<String>,
         /// Only show what would change
         #[arg(long)]
         dry_run: bool,
@@ -185,9 +188,8 @@ pub(crate) enum Change {
 
 /// Looks up the ids of a mesh and of one of its nodes by name.
 async fn ids(topology: &Topology, mesh: &str, node: &str) -> Result<(String, String), Failure> {
-    let mesh = topology.mesh_by_name(mesh).await?.value.id;
-    let node = address::node_in(topology, &mesh, node).await?.id;
-    Ok((mesh, node))
+    let mesh_id = topology.mesh_by_name(mesh).await?.value.id;
+    Ok((mesh_id, address::node_in(topology, mesh, node).await?.id))
 }
 
 /// A node that a command has added.
@@ -203,10 +205,10 @@ impl AddedNode {
     async fn print(&self, session: &Session, topology: &Topology, mut text: String) -> Result<(), Failure> {
         let mut json = json!({ "mesh_id": self.mesh_id, "node_id": self.id });
         // The command has succeeded even if the caller may not read the topology.
-        if let Ok(address) = address::of(topology, &self.mesh, &self.id, &self.name).await
+        if let Ok(address) = address::of_new(topology, &self.mesh, &self.id, &self.name).await
             && address != self.name
         {
-            text.push_str(&format!("\nanother mesh has a node of this name, so its address is {address}"));
+            text.push_str(&format!("\nanother mailbox has this name, so its address is {address}"));
             address::put(&mut json, &address);
         }
         session.out.print(&json, || text)
@@ -268,9 +270,7 @@ impl Change {
                 session.out.written(topology.delete_mesh(&mesh_id).await?)
             }
             Self::Report { node, revision, failed: Some(reason) } => {
-                let topology = session.writer()?.topology();
-                let address = address::resolve(&topology, node).await;
-                session.out.written(topology.report_failure(&address, revision, &reason).await?)
+                session.out.written(session.writer()?.topology().report_failure(&node, revision, &reason).await?)
             }
             Self::Report { node, revision, failed: None } => {
                 let topology = session.writer()?.topology();
@@ -291,12 +291,19 @@ impl Change {
                 let changed = topology.reject(revision).await?;
                 print_change(session, &topology, &changed, &format!("undone at revision {}", changed.revision)).await
             }
-            Self::Rollback { revision, dry_run, attribution } => {
+            Self::Rollback { revision, mesh, dry_run, attribution } => {
                 let topology = writer(session, attribution)?;
-                if dry_run {
-                    return print_plan(session, &topology, &topology.plan_rollback(revision).await?).await;
-                }
-                let changed = topology.rollback(revision).await?;
+                let changed = match (mesh, dry_run) {
+                    (None, true) => {
+                        return print_plan(session, &topology, &topology.plan_rollback(revision).await?).await;
+                    }
+                    (Some(mesh), true) => {
+                        return print_plan(session, &topology, &topology.plan_mesh_rollback(&mesh, revision).await?)
+                            .await;
+                    }
+                    (None, false) => topology.rollback(revision).await?,
+                    (Some(mesh), false) => topology.rollback_mesh(&mesh, revision).await?,
+                };
                 let message = format!("restored the state of revision {revision}, at revision {}", changed.revision);
                 print_change(session, &topology, &changed, &message).await
             }
@@ -316,11 +323,13 @@ async fn apply(
     let file::MeshDefinition { spec, omitted_lists, join_key } =
         file::read(&text).map_err(|failure| failure.in_file(&file))?;
     let topology = writer(session, attribution)?.keeping(omitted_lists);
-    match confirm_within {
-        _ if dry_run => print_plan(session, &topology, &topology.plan(spec, join_key).await?).await,
+    let mesh = spec.mesh.clone();
+    let (changed, message) = match confirm_within {
+        _ if dry_run => return print_plan(session, &topology, &topology.plan(spec, join_key).await?).await,
         None => {
             let changed = topology.apply(spec, join_key).await?;
-            print_change(session, &topology, &changed, &format!("applied at revision {}", changed.revision)).await
+            let message = format!("applied at revision {}", changed.revision);
+            (changed, message)
         }
         Some(within) => {
             let changed = topology.apply_to_confirm(spec, join_key, within).await?;
@@ -328,7 +337,12 @@ async fn apply(
                 "applied at revision {}; it is rolled back unless you confirm it within {within:?} (meshstore mesh confirm)",
                 changed.revision
             );
-            print_change(session, &topology, &changed, &message).await
+            (changed, message)
         }
+    };
+    // The command has succeeded even if the caller may not read the topology.
+    for note in address::notes(&topology, &mesh, &changed.edits).await.unwrap_or_default() {
+        session.out.note(&note);
     }
+    print_change(session, &topology, &changed, &message).await
 }

@@ -96,10 +96,11 @@ impl Inspect {
             }
             Self::Nodes { mesh } => {
                 let nodes = topology.nodes(&id_of(&mesh).await?).await?;
-                let addresses = address::of_all(&topology, &mesh, nodes.iter().map(|node| &node.value)).await?;
+                let addresses = address::of_all(&topology, &mesh).await?;
                 let mut items = Vec::new();
                 let mut rows = Vec::new();
-                for (node, address) in nodes.iter().zip(&addresses) {
+                for node in &nodes {
+                    let address = addresses.get(&node.value.id).unwrap_or(&node.value.name);
                     let mut item = render::node_json(&node.value);
                     address::put(&mut item, address);
                     items.push(item);

@@ -311,7 +311,7 @@ impl Routes {
     async fn run(self, session: &Session) -> Result<(), Failure> {
         let ends = async |topology: &Topology, source: &str, target: &str| {
             let from = node(topology, source).await?;
-            let to = address::node_in(topology, &from.mesh_id, target).await?;
+            let to = address::node_in(topology, &topology.mesh(&from.mesh_id).await?.value.name, target).await?;
             Ok::<_, Error>((from.mesh_id, from.id, to.id))
         };
         match self {

@@ -9,7 +9,7 @@ use meshstore_client::{
 };
 use serde_json::{Value, json};
 
-use super::{Attribution, address, health, render, status, up::UpArgs, writer};
+use super::{Attribution, health, render, status, up::UpArgs, writer};
 use crate::{failure::Failure, output, session::Session};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -89,8 +89,7 @@ impl Presence {
                 let link = Link { up: state == LinkState::Up, latency_us: None, loss };
                 let link = latency.map_or(link, |latency| link.latency(latency));
                 let topology = session.writer()?.topology();
-                let address = address::resolve(&topology, node).await;
-                let revision = topology.report_links(&address, [(peer, link)].into()).await?.revision;
+                let revision = topology.report_links(&node, [(peer, link)].into()).await?.revision;
                 session.out.print(&json!({ "revision": revision }), || format!("reported at revision {revision}"))
             }
             Self::Status { mesh } => health::show(session, &mesh).await,

@@ -128,7 +128,7 @@ impl UpArgs {
 
     async fn join_once(&self, session: &Session) -> Result<(), Failure> {
         let client = session.writer()?;
-        let mut builder = client.presence(&self.mesh, &self.node).ttl(self.ttl);
+        let mut builder = client.presence(&self.mesh, &self.node).ttl(self.ttl).without_handler();
         if let Some(state) = &self.state {
             builder = builder.state_json(input::json(state)?);
         }

@@ -3,6 +3,7 @@
 pub(crate) mod content;
 pub(crate) mod envelope;
 mod retention;
+mod trace;
 
 use std::path::PathBuf;
 
@@ -45,6 +46,14 @@ pub(crate) enum Command {
         after_help = "Examples:\n  meshstore message list\n  meshstore message list --to node-2 --since 1700000000\n  meshstore message list --from node-1 --to node-2 --json"
     )]
     List(ListArguments),
+    /// Say where a message is and why, or why it was discarded
+    #[command(
+        after_help = "For a publication, it shows each copy. An acknowledged message leaves a trace, with each of its hops, only after `history keep messages`. The command exits with 3 if there is no trace.\n\nExample:\n  meshstore message trace m-7"
+    )]
+    Trace {
+        /// Id of the message or publication
+        id: String,
+    },
     /// Delete a message
     #[command(after_help = "Example:\n  meshstore message delete m-7")]
     Delete {
@@ -130,6 +139,7 @@ impl Command {
                 out.print(&object(&stored), || text(&stored))
             }
             Self::List(list) => list.run(session).await,
+            Self::Trace { id } => trace::run(session, &id).await,
             Self::Delete { id } => out.written(session.writer()?.messages().delete(&id).await?),
             Self::Retention(command) => command.run(session).await,
         }

@@ -27,7 +27,7 @@ use tokio::{
 
 use super::{
     Claim, Delivery, Mailbox,
-    receive::{MAX_POLL_WAIT, PendingReceive, claim_ms},
+    receive::{MAX_POLL_WAIT, PendingReceive, claim_ms, with_content},
 };
 use crate::{Written, transport::endpoints::Preference};
 
@@ -204,9 +204,12 @@ impl Inner {
             request_id: pending.request_id,
             ..request
         };
-        let response = pending.finish(mailbox.client.long_poll(wait, request).await)?;
-        acks.confirm(&response);
-        mailbox.deliveries(response.deliveries)
+        let receive = async {
+            let response = mailbox.client.long_poll(wait, request).await?;
+            acks.confirm(&response);
+            with_content(mailbox.deliveries(response.deliveries)?).await
+        };
+        pending.finish(receive.await)
     }
 
     /// Sends the acknowledgements on their own.

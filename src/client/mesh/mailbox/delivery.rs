@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use meshstore_api::{
-    Error, Result,
+    Error, Result, limits,
     model::{
         kind,
         mail::{SERVICE_HEADER, request_of},
@@ -43,7 +43,7 @@ impl Delivery {
         Self { mailbox, claimed, is_settled: Arc::default() }
     }
 
-    /// The message. Content of more than 1 MiB is missing; see [`content`](Self::content).
+    /// The message, with its content of any size.
     pub fn message(&self) -> &Message {
         &self.claimed.stored.value
     }
@@ -75,19 +75,26 @@ impl Delivery {
         telemetry::context_of_headers(header(TRACEPARENT), header(TRACESTATE))
     }
 
-    /// The content of the message, which is fetched if it has more than 1 MiB.
-    ///
-    /// Errors: those of [`Messages::get_large`](crate::Messages::get_large).
+    /// Short for `message().content`. It cannot fail.
+    #[expect(clippy::unused_async, reason = "released programs await it")]
     pub async fn content(&self) -> Result<Bytes> {
+        Ok(self.message().content.clone())
+    }
+
+    /// Fetches the content, if it is too large to have come with the claim. Errors: `NotFound` if the message was deleted or
+    /// overwritten; those of [`Messages::get_large`](crate::Messages::get_large).
+    pub(in crate::mesh) async fn with_content(mut self) -> Result<Self> {
         if self.message().large.is_none() {
-            return Ok(self.message().content.clone());
+            return Ok(self);
         }
-        let messages = self.mailbox.client.messages().with_read(ReadMode::AtLeast(self.stored().mod_revision));
-        let stored = messages.get_large(&self.message().id).await?;
-        if stored.mod_revision != self.stored().mod_revision {
+        let position = self.stored().mod_revision;
+        let messages = self.mailbox.client.without_fence().messages().with_read(ReadMode::AtLeast(position));
+        let stored = Box::pin(messages.get_large(&self.message().id)).await?;
+        if stored.mod_revision != position {
             return Err(Error::NotFound { kind: kind::CLAIM, name: stored.value.id });
         }
-        Ok(stored.value.content)
+        self.claimed.stored = stored;
+        Ok(self)
     }
 
     /// How many times the message was delivered, including this one: 1 at first.
@@ -144,7 +151,7 @@ impl Delivery {
     /// content.
     pub async fn forward(&self, to: impl Into<String>, content: impl Into<Bytes>) -> Result<Committed> {
         let content = content.into();
-        let mail = if self.has_large_content(&content) {
+        let mail = if content.len() > limits::VALUE_BYTES && content == self.message().content {
             self.relayed(to)
         } else if self.envelope().is_empty() {
             self.mailbox.mail_to(to, content)
@@ -152,12 +159,6 @@ impl Delivery {
             self.relayed(to).with_content(content)
         };
         self.commit_mail(vec![mail]).await
-    }
-
-    /// Whether the message is a large one, and has this content.
-    fn has_large_content(&self, content: &[u8]) -> bool {
-        let size = content.len() as u64;
-        self.message().large.is_some_and(|large| large.size == size && large.crc32c == crc32c::crc32c(content))
     }
 
     /// Deletes the message, sends mail and changes records: [`commit_mail`](Self::commit_mail) of these two parts.

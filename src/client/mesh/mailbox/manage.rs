@@ -16,16 +16,21 @@ use super::{
 use crate::{Page, PageRequest, Written, pages, transport::endpoints::Preference};
 
 impl Mailboxes {
-    /// One page of the mailboxes that you may read, that have messages and whose names start with `prefix`, in order of their
-    /// names.
+    /// One page of the mailboxes that you may read, that have messages or have discarded some, and whose names start with
+    /// `prefix`, in order of their names.
     ///
     /// Errors: `InvalidArgument` if the cursor is not from this list; `ViewTooOld` if its revision can no longer be read.
     pub async fn list(&self, prefix: &str, page: PageRequest) -> Result<Page<MailboxStatus>> {
-        let request = v1::ListMailboxesRequest { read: None, prefix: prefix.into(), page: Some(page.into()) };
+        let request = v1::ListMailboxesRequest {
+            read: None,
+            prefix: prefix.into(),
+            page: Some(page.into()),
+            with_discards: true,
+        };
         self.client.read(request).await?.try_into()
     }
 
-    /// All mailboxes that have messages and whose names start with `prefix`, at one revision.
+    /// All pages of [`list`](Self::list), at one revision.
     ///
     /// Errors: as for [`list`](Self::list).
     pub async fn list_all(&self, prefix: &str) -> Result<Vec<MailboxStatus>> {
@@ -87,19 +92,33 @@ impl Mailbox {
     ///
     /// Errors: `NotFound` if an id is not that of a dead letter of this mailbox.
     pub async fn redrive(&self, ids: Vec<String>) -> Result<u64> {
-        if ids.is_empty() { Ok(0) } else { self.redrive_some(ids).await }
+        if ids.is_empty() { Ok(0) } else { self.redrive_some(ids, None).await }
+    }
+
+    /// Like [`redrive`](Self::redrive), to the end of another mailbox. The messages keep their ids and origins.
+    pub async fn redrive_to(&self, to: &str, ids: Vec<String>) -> Result<u64> {
+        if ids.is_empty() { Ok(0) } else { self.redrive_some(ids, Some(to)).await }
     }
 
     /// Puts the dead letters back into the queue, in as many transactions as that takes. Returns their number.
     ///
     /// Errors: as for any write.
     pub async fn redrive_all(&self) -> Result<u64> {
+        self.redrive_each(None).await
+    }
+
+    /// Like [`redrive_all`](Self::redrive_all), to the end of another mailbox.
+    pub async fn redrive_all_to(&self, to: &str) -> Result<u64> {
+        self.redrive_each(Some(to)).await
+    }
+
+    async fn redrive_each(&self, to: Option<&str>) -> Result<u64> {
         // Consumers may dead-letter the messages again immediately, so looping until none is left might never end.
         let dead_letters =
             self.client.clone().with_read(Default::default()).mailbox(&self.name).status().await?.dead_letters;
         let mut total = 0;
         while total < dead_letters {
-            match self.redrive_some(Vec::new()).await? {
+            match self.redrive_some(Vec::new(), to).await? {
                 0 => break,
                 count => total += count,
             }
@@ -107,8 +126,15 @@ impl Mailbox {
         Ok(total)
     }
 
-    async fn redrive_some(&self, ids: Vec<String>) -> Result<u64> {
-        Ok(self.client.execute(v1::RedriveRequest { attempt: None, mailbox: self.name.clone(), ids }).await?.count)
+    async fn redrive_some(&self, ids: Vec<String>, to: Option<&str>) -> Result<u64> {
+        let mailbox = self.name.clone();
+        let response = match to {
+            Some(to) => {
+                self.client.execute(v1::RedriveToRequest { attempt: None, mailbox, ids, to: to.into() }).await?
+            }
+            None => self.client.execute(v1::RedriveRequest { attempt: None, mailbox, ids }).await?,
+        };
+        Ok(response.count)
     }
 
     /// Deletes all messages, claimed ones and dead letters included, in as many transactions as that takes. Messages

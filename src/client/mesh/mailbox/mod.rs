@@ -16,8 +16,8 @@ use std::time::Duration;
 pub use meshstore_api::model::{
     mail::{Envelope, Mail, MailReceipt, MailTransaction, Subscription},
     mailbox::{
-        Claim, DeadLetter, DiscardedMail, MailboxActivity, MailboxSettings, MailboxStatus, MailboxTotals, Nack,
-        WhenFull,
+        Claim, DeadLetter, DiscardedMail, MailboxActivity, MailboxSettings, MailboxStatus, MailboxTotals, MessageFate,
+        MessageHop, MessageTrace, Nack, WhenFull,
     },
     update_mask::MailboxSettingsChange,
 };

@@ -23,6 +23,21 @@ pub(super) fn claim_ms(claim_time: Option<Duration>) -> u64 {
     claim_time.map_or(0, |time| millis(time).max(1))
 }
 
+/// Fetches the large contents. A message that was deleted or overwritten since is left out, since that has ended its claim.
+pub(super) async fn with_content(claimed: Vec<Delivery>) -> Result<Vec<Delivery>> {
+    if claimed.iter().all(|delivery| delivery.message().large.is_none()) {
+        return Ok(claimed);
+    }
+    let mut deliveries = Vec::new();
+    for delivery in claimed {
+        match Box::pin(delivery.with_content()).await {
+            Err(Error::NotFound { .. }) => {}
+            whole => deliveries.push(whole?),
+        }
+    }
+    Ok(deliveries)
+}
+
 impl Mailbox {
     /// Claims the next message, and waits for as long as there is none.
     ///
@@ -56,16 +71,27 @@ impl Mailbox {
 
     async fn poll(&self, max_messages: u32, wait: Duration) -> Result<Vec<Delivery>> {
         let pending = PendingReceive::begin(self);
+        let outcome = async { with_content(self.claim_as(pending.request_id, max_messages, wait).await?).await }.await;
+        pending.finish(outcome)
+    }
+
+    /// Makes one call, and leaves large content in the store.
+    pub(in crate::mesh) async fn claim(&self, max_messages: u32, wait: Duration) -> Result<Vec<Delivery>> {
+        let pending = PendingReceive::begin(self);
+        let outcome = self.claim_as(pending.request_id, max_messages, wait).await;
+        pending.finish(outcome)
+    }
+
+    async fn claim_as(&self, request_id: u64, max_messages: u32, wait: Duration) -> Result<Vec<Delivery>> {
         let request = v1::ReceiveRequest {
             mailbox: self.name.clone(),
             max_messages,
             wait_ms: millis(wait),
             claim_ms: claim_ms(self.claim_time),
             lease: self.lease,
-            request_id: pending.request_id,
+            request_id,
         };
-        let v1::ReceiveResponse { revision, leader_id, deliveries } =
-            pending.finish(self.client.long_poll(wait, request).await)?;
+        let v1::ReceiveResponse { revision, leader_id, deliveries } = self.client.long_poll(wait, request).await?;
         self.client.observe_write(Written { revision, leader_id });
         self.deliveries(deliveries)
     }
@@ -108,7 +134,8 @@ impl Mailbox {
 
     /// Forwards or parks the messages in an engine's mailbox that are addressed to other nodes: those in `claims`, and
     /// with `include_ready` also unclaimed ones at the head of the queue. Returns whether there were any.
-    pub(in crate::mesh) async fn route(&self, claims: Vec<Claim>, include_ready: bool) -> Result<bool> {
+    #[doc(hidden)] // For the workloads, which forward without a runner.
+    pub async fn route(&self, claims: Vec<Claim>, include_ready: bool) -> Result<bool> {
         let request = v1::RouteMailRequest { mailbox: self.name.clone(), claims: list::convert(claims), include_ready };
         Ok(self.client.call(Preference::Leader, request).await?.routed)
     }

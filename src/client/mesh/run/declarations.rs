@@ -16,7 +16,7 @@ use super::{
     control::{Activity, Control, is_ownership_lost},
     membership::Joined,
 };
-use crate::{mailbox::Subscription, mesh::presence::report_links};
+use crate::{ReadMode, mailbox::Subscription, mesh::presence::report_links};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Declared {
@@ -42,17 +42,24 @@ impl WrittenVersions {
 }
 
 /// Writes each change of the declarations during one presence, and publishes the written versions to `written`. Returns
-/// when the presence has ended.
+/// when the presence has ended. If the engine `owns_subscriptions`, it ends those that only earlier engines have declared.
 pub(super) async fn write(
     control: &Control,
     joined: &Joined,
     joined_with: Declared,
     declared: &watch::Sender<Declared>,
     written: &watch::Sender<WrittenVersions>,
+    owns_subscriptions: bool,
 ) {
     let Declared { version, services, state_json, .. } = joined_with;
     let reports = Reports { joined, services: Some(services), links_version: version };
-    let records = Records { joined, state_json, attempted_subjects: BTreeSet::new(), subjects: BTreeSet::new() };
+    let records = Records {
+        joined,
+        state_json,
+        attempted_subjects: BTreeSet::new(),
+        subjects: BTreeSet::new(),
+        must_list: owns_subscriptions,
+    };
     tokio::select! {
         biased;
         () = reports.run(control, declared, |version| written.send_modify(|all| all.reports = Some(version))) => {}
@@ -134,6 +141,8 @@ struct Records<'a> {
     /// The subjects that may be subscribed in the store. `subjects` holds the ones that are known to be.
     attempted_subjects: BTreeSet<String>,
     subjects: BTreeSet<String>,
+    /// Whether the subscriptions of earlier engines have yet to be added to `attempted_subjects`.
+    must_list: bool,
 }
 
 impl Writer for Records<'_> {
@@ -144,6 +153,7 @@ impl Writer for Records<'_> {
         for subject in &declared.subjects - &self.subjects {
             result = result.and(self.subscribe(subject).await);
         }
+        result = result.and(self.list_earlier().await);
         for subject in &self.attempted_subjects - &declared.subjects {
             result = result.and(self.unsubscribe(subject).await);
         }
@@ -163,10 +173,23 @@ impl Records<'_> {
         Ok(())
     }
 
+    async fn list_earlier(&mut self) -> Result<()> {
+        if self.must_list {
+            let Joined { mailbox, fence, .. } = self.joined;
+            // The token is the revision of the join.
+            let reader = mailbox.client.without_fence().with_read(ReadMode::AtLeast(fence.token));
+            let stored = reader.mailbox(mailbox.name()).all_subscriptions().await?;
+            self.attempted_subjects.extend(stored.into_iter().filter(|one| one.declared).map(|one| one.subject));
+            self.must_list = false;
+        }
+        Ok(())
+    }
+
     async fn subscribe(&mut self, subject: String) -> Result<()> {
-        let Joined { mailbox, lease, .. } = self.joined;
+        let mailbox = &self.joined.mailbox;
         self.attempted_subjects.insert(subject.clone());
-        mailbox.client.mailboxes().subscribe(Subscription::new(mailbox.name(), &subject).with_lease(*lease)).await?;
+        let subscription = Subscription { declared: true, ..Subscription::new(mailbox.name(), &subject) };
+        mailbox.client.mailboxes().subscribe(subscription).await?;
         self.subjects.insert(subject);
         Ok(())
     }

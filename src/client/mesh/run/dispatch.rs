@@ -74,7 +74,7 @@ impl Dispatcher {
             }
             return Ok(());
         }
-        let deliveries = worker.control.monitor(Activity::Receiving, wait, mailbox.receive(free, wait)).await?;
+        let deliveries = worker.control.monitor(Activity::Receiving, wait, mailbox.claim(free, wait)).await?;
         let (transit, local): (Vec<_>, _) =
             deliveries.into_iter().partition(|next| *forwards_transit && worker.is_transit(next));
         let permits = iter::from_fn(|| Arc::clone(slots).try_acquire_owned().ok());

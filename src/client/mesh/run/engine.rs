@@ -222,8 +222,9 @@ impl EngineRunner {
         Ok(())
     }
 
-    /// Subscribes to a subject whenever the engine is present. If the store refuses that, a run fails to start, and a running engine
-    /// is degraded until you [`unsubscribe`](Self::unsubscribe).
+    /// Subscribes to a subject. The subscription outlasts the engine, until the node's next engine starts without it: so declare it
+    /// before [`run`](Self::run). If the store refuses it, a run fails to start, and a running engine is degraded until you
+    /// [`unsubscribe`](Self::unsubscribe).
     pub fn subscribe(&self, subject: impl Into<String>) {
         self.0.declare(|declared| declared.subjects.insert(subject.into()));
     }
@@ -377,10 +378,19 @@ impl Shared {
             let declared = self.declared.borrow().clone();
             let Some(joined) = membership.join(previous.as_ref(), &declared).await else { continue };
             if previous.is_some() {
-                self.control.degrade(Activity::Records, "the subscriptions are being restored".into());
+                self.control.degrade(Activity::Records, "the declarations are being restored".into());
             }
             self.joined.send_replace(Some(joined.clone()));
             self.control.succeed(Activity::Membership);
+            let owns_subscriptions = dispatcher.is_some();
+            let write = declarations::write(
+                &self.control,
+                &joined,
+                declared,
+                &self.declared,
+                &self.written,
+                owns_subscriptions,
+            );
             let consume = async {
                 match dispatcher {
                     Some(dispatcher) => dispatcher.consume(&joined.mailbox).await,
@@ -390,7 +400,7 @@ impl Shared {
             tokio::select! {
                 biased;
                 () = membership.renew(joined.lease) => {}
-                () = declarations::write(&self.control, &joined, declared, &self.declared, &self.written) => {}
+                () = write => {}
                 _ = consume => {}
             }
             self.joined.send_replace(None);

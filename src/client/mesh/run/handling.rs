@@ -67,7 +67,7 @@ pub struct Undeliverable {
     pub destination: String,
     /// Its correlation id.
     pub correlation_id: String,
-    /// `expired`, `no-such-node` or `hop-limit`.
+    /// `expired`, `no-such-node`, `hop-limit` or `dead-letter`.
     pub reason: String,
     /// The address of the last node that had the message. Unless it has expired, it is a dead letter there.
     pub node: String,
@@ -147,7 +147,9 @@ impl Worker {
     }
 
     async fn call(self: Arc<Self>, delivery: Delivery, slot: Slot) -> Result<(), HandlerError> {
-        let Some(notice) = Undeliverable::of(&delivery) else { return (self.handler.0)(delivery, slot).await };
+        let Some(notice) = Undeliverable::of(&delivery) else {
+            return (self.handler.0)(delivery.with_content().await?, slot).await;
+        };
         (self.options.on_undeliverable.0)(notice);
         Ok(())
     }

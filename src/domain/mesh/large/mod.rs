@@ -134,16 +134,17 @@ pub fn finish(upload: UploadId, message: Message, content: LargeContent) -> Resu
     let external = ExternalContent::new(upload.0, content);
     let mut put = message::put(message, Body::Upload(external));
     put.entries.push(reference(&external));
+    let store = Write { chosen_ids: [key.clone()].into(), ..Write::always(vec![Operation::Put { key, put }]) };
+    Ok(close(upload, content).with(store))
+}
+
+/// The part of [`finish`] that ends the upload, for a transaction that stores its message.
+pub fn close(upload: UploadId, content: LargeContent) -> Write {
+    let key = upload.open_key();
     let all_bytes_arrived =
-        Compare::Value { key: upload.open_key(), relation: Relation::Equal, to: encode_counter(content.size) };
-    let chosen_ids = [key.clone()].into();
-    let then = vec![Operation::Put { key, put }, Operation::Delete { key: upload.open_key() }];
-    Ok(Write {
-        transaction: Transaction { compares: vec![all_bytes_arrived], then, otherwise: vec![] },
-        chosen_ids,
-        meaning: Meaning::on_failed_compare(not_open()),
-        ..Write::default()
-    })
+        Compare::Value { key: key.clone(), relation: Relation::Equal, to: encode_counter(content.size) };
+    let write = Write::compared(vec![all_bytes_arrived], vec![Operation::Delete { key }]);
+    Write { meaning: Meaning::on_failed_compare(not_open()), ..write }
 }
 
 /// The index entry that keeps a message's upload from being reclaimed. At most one message references an upload at a

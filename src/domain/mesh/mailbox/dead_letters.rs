@@ -7,6 +7,7 @@ use meshstore_api::{
     model::{
         keyspace::{self, INDEX_MESSAGE_DEAD},
         kind,
+        mail::{Envelope, request_of},
         mailbox::DeadLetter,
         mesh::{Page, PageRequest},
         transaction::{Operation, Put},
@@ -15,15 +16,18 @@ use meshstore_api::{
 use meshstore_core::{View, view::IndexEntry};
 
 use super::{
-    BATCH_BYTES, check_mailbox,
+    BATCH_BYTES, Now, check_mailbox,
     enqueue::stores_messages,
     entry::{self, Deliveries, QueueEntry, QueuedMessage, State},
+    envelope,
+    send::Arrivals,
 };
 use crate::{
     Write,
-    check::check_count,
+    check::{check_count, check_name},
     list::Pager,
     mesh::message::{self, record::MessageRecord},
+    topology::owners,
 };
 
 /// A request for a page of dead letters, in the order of their arrival.
@@ -62,36 +66,83 @@ impl List {
     }
 }
 
-/// Requeues the dead letters with these `ids`; if `ids` is empty, as many of the oldest as fit into a transaction. The
-/// write has one operation per message. Errors: `InvalidArgument`; `NotFound` if an id is not that of a dead letter of
-/// this mailbox.
-pub fn redrive(view: &View, mailbox: &str, ids: &[String]) -> Result<Write> {
-    check_mailbox(mailbox)?;
-    check_count("ids", ids.len(), limits::MAILBOX_BATCH)?;
-    let mut write = Write::default();
-    let mut named = Vec::new();
-    for id in ids.iter().collect::<BTreeSet<_>>() {
-        let message = QueuedMessage::find(view, mailbox, message::key(id)?)?;
-        let message = message.filter(|message| message.entry.state == State::Dead);
-        named.push(message.ok_or_else(|| Error::NotFound { kind: kind::DEAD_LETTER, name: id.clone() })?);
-    }
-    named.sort_by_key(QueuedMessage::position);
-    for message in &named {
-        requeue(view, &mut write, message)?;
-    }
-    if ids.is_empty() {
-        let mut bytes = 0;
-        for found in entry::read(view, INDEX_MESSAGE_DEAD, &entry::full_range(mailbox), limits::MAILBOX_BATCH)? {
-            let message = QueuedMessage::at(view, &found)?;
-            requeue(view, &mut write, &message)?;
-            bytes += message.record.value.len();
-            // Messages with an ordering key are written again, and so must fit into a log entry.
-            if bytes >= BATCH_BYTES || (bytes >= limits::PAGE_BYTES && stores_messages(&write)) {
-                break;
+/// A request to put dead letters back into a queue.
+#[derive(Clone, Debug)]
+pub struct Redrive {
+    /// Their mailbox.
+    pub mailbox: String,
+    /// Their ids. Empty: as many of the oldest as fit into a transaction.
+    pub ids: Vec<String>,
+    /// The mailbox that gets them, if it is another.
+    pub to: Option<String>,
+}
+
+impl Redrive {
+    /// The write, which has one operation per message. Errors: `InvalidArgument`; `NotFound` if an id is not that of a dead letter of
+    /// this mailbox; `Refused` for the plain name of another mesh's node.
+    pub fn decide(&self, view: &View, now: Now) -> Result<Write> {
+        let Self { mailbox, ids, to } = self;
+        check_mailbox(mailbox)?;
+        check_count("ids", ids.len(), limits::MAILBOX_BATCH)?;
+        let mut write = Write::default();
+        let to = to.as_ref().map(|to| self.receiver(view, &mut write, to)).transpose()?;
+        let mut arrivals = Arrivals::new(view, now, false);
+        let mut redrive = |write: &mut Write, message: &QueuedMessage| match &to {
+            Some(to) => pass_on(view, write, &mut arrivals, message, to),
+            None => requeue(view, write, message),
+        };
+        let mut named = Vec::new();
+        for id in ids.iter().collect::<BTreeSet<_>>() {
+            let message = QueuedMessage::find(view, mailbox, message::key(id)?)?;
+            let message = message.filter(|message| message.entry.state == State::Dead);
+            named.push(message.ok_or_else(|| Error::NotFound { kind: kind::DEAD_LETTER, name: id.clone() })?);
+        }
+        named.sort_by_key(QueuedMessage::position);
+        named.iter().try_for_each(|message| redrive(&mut write, message))?;
+        if ids.is_empty() {
+            let mut bytes = 0;
+            for found in entry::read(view, INDEX_MESSAGE_DEAD, &entry::full_range(mailbox), limits::MAILBOX_BATCH)? {
+                let message = QueuedMessage::at(view, &found)?;
+                redrive(&mut write, &message)?;
+                bytes += message::response_bytes(&message.record, &message.decode(view)?.value);
+                // Messages that are written again must fit into a log entry.
+                if bytes >= BATCH_BYTES || (bytes >= limits::PAGE_BYTES && stores_messages(&write)) {
+                    break;
+                }
             }
         }
+        Ok(write)
     }
-    Ok(write)
+
+    /// The address for `to`, as the owner of the dead letters means it.
+    fn receiver(&self, view: &View, write: &mut Write, to: &str) -> Result<String> {
+        check_name("to", to, limits::ID_BYTES)?;
+        if request_of(to).is_some() {
+            return Err(Error::invalid("to", to, "must be a mailbox, not the address of a reply"));
+        }
+        let mesh = owners::mesh_of(view, &self.mailbox, "")?.map(|mesh| mesh.name.clone()).unwrap_or_default();
+        let address = owners::receiver(view, write, &mesh, &self.mailbox, to)?;
+        if address == self.mailbox {
+            return Err(Error::invalid("to", to, "must be another mailbox; leave it out to requeue the dead letters"));
+        }
+        Ok(address)
+    }
+}
+
+/// Extends `write` to forward a dead letter to a mailbox, which becomes its last.
+fn pass_on(
+    view: &View,
+    write: &mut Write,
+    arrivals: &mut Arrivals<'_>,
+    message: &QueuedMessage,
+    to: &str,
+) -> Result<()> {
+    let dead = MessageRecord::read(view, &message.key, &message.record)?;
+    let forwarded = envelope::forward(dead.envelope, &dead.from, &Envelope::default())?;
+    let envelope = Envelope { destination: String::new(), hop_limit: 0, ..forwarded };
+    let record = MessageRecord { from: dead.to, to: to.into(), envelope: envelope.clone(), ..dead };
+    message.guard(write);
+    arrivals.add(write, message.key.clone(), record, &envelope, 0)
 }
 
 /// Extends `write` to make a dead letter ready again. One with an ordering key goes to the end of the queue: in its old position

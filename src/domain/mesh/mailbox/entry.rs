@@ -1,5 +1,7 @@
 //! The queue entry of a message: its state and its delivery metadata.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use meshstore_api::{
     Result,
@@ -10,7 +12,7 @@ use meshstore_api::{
         key::{prefix_end, unescape},
         keyspace::{
             INDEX_MESSAGE_BLOCKED, INDEX_MESSAGE_CLAIMED, INDEX_MESSAGE_DEAD, INDEX_MESSAGE_DELAYED,
-            INDEX_MESSAGE_ORDER, INDEX_MESSAGE_PARKED, INDEX_MESSAGE_READY,
+            INDEX_MESSAGE_IN_TRANSIT, INDEX_MESSAGE_ORDER, INDEX_MESSAGE_PARKED, INDEX_MESSAGE_READY,
         },
         mesh::{Message, Stored},
         transaction::{Compare, Operation},
@@ -21,7 +23,7 @@ use meshstore_core::{View, view::IndexEntry};
 use meshstore_store::codec;
 use serde::{Deserialize, Serialize};
 
-use super::BATCH_BYTES;
+use super::{BATCH_BYTES, MIN_WALL_MS, Now};
 use crate::{
     Write,
     list::Range,
@@ -38,7 +40,7 @@ pub(super) const ALL_STATES: [u32; 6] = [
     INDEX_MESSAGE_DEAD,
 ];
 
-/// The state of a message. Times are log time, in milliseconds.
+/// The state of a message. A claim ends in log time, and a delay on [either clock](MIN_WALL_MS).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     Ready,
@@ -58,9 +60,15 @@ pub(super) struct Deliveries {
     pub(super) token: u64,
     pub(super) lease: u64,
     pub(super) request_id: u64,
-    /// For a dead letter: why it was dead-lettered. For any other message: [`LOST_CLAIM`] if that is how its last delivery ended.
+    /// Why its last delivery failed, or why it was dead-lettered.
     pub(super) reason: String,
+    /// The principal that holds the claim; empty if it is not known. A payload with one begins with [`WITH_CONSUMER`].
+    #[serde(skip)]
+    pub(super) consumer: String,
 }
+
+/// Marks a payload that ends with the consumer. No encoded number begins with this byte.
+const WITH_CONSUMER: &[u8] = b"\xFF";
 
 /// The `reason` stored when a message's last consumer did not respond. Frozen, since it decides whether the message is
 /// delivered alone.
@@ -87,7 +95,21 @@ impl Deliveries {
             return Ok(Self::default());
         }
         let damaged = |error| view.fault(Fault::new(format!("a queue entry is damaged: {error}")));
-        codec::decode_payload(payload).map_err(damaged)
+        let Some(payload) = payload.strip_prefix(WITH_CONSUMER) else {
+            return codec::decode_payload(payload).map_err(damaged);
+        };
+        let (deliveries, consumer) = codec::decode_payload(payload).map_err(damaged)?;
+        Ok(Self { consumer, ..deliveries })
+    }
+
+    fn encode(&self) -> Bytes {
+        if *self == Self::default() {
+            Bytes::new()
+        } else if self.consumer.is_empty() {
+            codec::encode_payload(self).into()
+        } else {
+            [WITH_CONSUMER, &codec::encode_payload(&(self, &self.consumer))].concat().into()
+        }
     }
 }
 
@@ -101,6 +123,9 @@ pub(super) struct QueueEntry {
     pub(super) deliveries: Deliveries,
     /// Empty if the message has no ordering key, or is a dead letter.
     pub(super) ordering_key: String,
+    /// For a routed message with an ordering key that is on its way: the mailbox in which it began, and in which it keeps the head
+    /// of its key.
+    pub(super) first_mailbox: Option<String>,
     /// The destination for which a parked message awaits a path. Not stored in any other state.
     pub(super) destination: String,
 }
@@ -114,6 +139,7 @@ impl QueueEntry {
             ordinal,
             deliveries: Deliveries::default(),
             ordering_key: String::new(),
+            first_mailbox: None,
             destination: String::new(),
         }
     }
@@ -123,12 +149,20 @@ impl QueueEntry {
         self.order_entry().into_iter().chain([self.encode()])
     }
 
-    /// The message's entry in the index by ordering key; `None` if it has no ordering key or is a dead letter.
+    /// The mailbox in which the message takes its turn among those with its ordering key.
+    pub(super) fn ordering_mailbox(&self) -> &str {
+        self.first_mailbox.as_ref().unwrap_or(&self.mailbox)
+    }
+
+    /// The message's entry in an index by ordering key; `None` if it has no ordering key or is a dead letter.
     pub(super) fn order_entry(&self) -> Option<Entry> {
         (!self.ordering_key.is_empty() && self.state != State::Dead).then(|| {
-            let mut key = index::names_key(&[&self.mailbox, &self.ordering_key]);
+            let mut key = index::names_key(&[self.ordering_mailbox(), &self.ordering_key]);
             key.extend(self.ordinal.to_be_bytes());
-            index::plain_entry(INDEX_MESSAGE_ORDER, key)
+            index::plain_entry(
+                if self.first_mailbox.is_some() { INDEX_MESSAGE_IN_TRANSIT } else { INDEX_MESSAGE_ORDER },
+                key,
+            )
         })
     }
 
@@ -148,11 +182,7 @@ impl QueueEntry {
         };
         key.extend(until_ms.into_iter().flat_map(u64::to_be_bytes));
         key.extend(self.ordinal.to_be_bytes());
-        let payload = match self.deliveries == Deliveries::default() {
-            true => Bytes::new(),
-            false => codec::encode_payload(&self.deliveries).into(),
-        };
-        Entry { scope, key: key.into(), payload, unique: false }
+        Entry { scope, key: key.into(), payload: self.deliveries.encode(), unique: false }
     }
 
     fn decode(view: &View, entry: &Entry, order_entry: Option<&Entry>) -> Result<Self> {
@@ -176,14 +206,18 @@ impl QueueEntry {
                 None => String::new(),
             };
             let destination = if state == State::Parked { index::first_name(rest)? } else { String::new() };
-            Some(Self { mailbox, state, ordinal: u32::from_be_bytes(*ordinal), deliveries, ordering_key, destination })
+            let in_transit = order_entry.filter(|order_entry| order_entry.scope == INDEX_MESSAGE_IN_TRANSIT);
+            let first_mailbox = in_transit.and_then(|order_entry| index::first_name(&order_entry.key));
+            let ordinal = u32::from_be_bytes(*ordinal);
+            Some(Self { mailbox, state, ordinal, deliveries, ordering_key, first_mailbox, destination })
         };
         decode_key().ok_or_else(|| view.fault(Fault::new("the key of a queue entry is damaged")))
     }
 
     /// The queue entry among the index entries of a message; `None` if it has none yet.
     pub(super) fn among(view: &View, entries: &[Entry]) -> Result<Option<Self>> {
-        let order_entry = entries.iter().find(|entry| entry.scope == INDEX_MESSAGE_ORDER);
+        let order_entry =
+            entries.iter().find(|entry| matches!(entry.scope, INDEX_MESSAGE_ORDER | INDEX_MESSAGE_IN_TRANSIT));
         let entry = entries.iter().find(|entry| entry.is_queued());
         entry.map(|entry| Self::decode(view, entry, order_entry)).transpose()
     }
@@ -198,7 +232,7 @@ pub(super) struct QueuedMessage {
 
 impl QueuedMessage {
     /// The message with this key, if it exists and is in a queue.
-    fn read(view: &View, key: Key) -> Result<Option<Self>> {
+    pub(super) fn read(view: &View, key: Key) -> Result<Option<Self>> {
         let Some(record) = view.record(&key)? else { return Ok(None) };
         Ok(QueueEntry::among(view, &record.entries)?.map(|entry| Self { key, record, entry }))
     }
@@ -265,6 +299,18 @@ pub(super) fn with_state(entries: &[Entry], state: &QueueEntry) -> Vec<Entry> {
     entries.iter().filter(|entry| !entry.is_ordered_by_arrival()).cloned().chain(state.entries()).collect()
 }
 
+/// The mailboxes in which a write makes stored messages ready. That emits no event, so apply wakes no consumer.
+pub fn readied(write: &Write) -> BTreeSet<String> {
+    let entries = write.transaction.then.iter().flat_map(|operation| match operation {
+        Operation::Reindex { entries, .. } => entries.as_slice(),
+        _ => &[],
+    });
+    entries
+        .filter(|entry| entry.scope == INDEX_MESSAGE_READY)
+        .filter_map(|entry| index::first_name(&entry.key))
+        .collect()
+}
+
 /// Max total size of the index entries of the messages in a batch. A write that changes their states contains these
 /// entries again, possibly with longer names.
 const BATCH_ENTRY_BYTES: usize = 256 << 10;
@@ -315,9 +361,24 @@ pub(super) fn position_at(mailbox: &str, number: u64) -> Vec<u8> {
     index::position_prefix(&[index::names_key(&[mailbox]).as_slice(), &number.to_be_bytes()].concat())
 }
 
-/// The positions of a mailbox's claims or delays that have expired at a log time.
+/// The positions of a mailbox's claims that have expired at a log time.
 pub(super) fn due(mailbox: &str, now_ms: u64) -> Range {
     Range { start: full_range(mailbox).start, end: prefix_end(&position_at(mailbox, now_ms)) }
+}
+
+/// The positions of a mailbox's delays that have ended: in log time, and in wall time.
+pub(super) fn ended_delays(mailbox: &str, now: Now) -> [Range; 2] {
+    let in_wall_time = Range { start: position_at(mailbox, MIN_WALL_MS), ..due(mailbox, now.wall_ms.max(MIN_WALL_MS)) };
+    [due(mailbox, now.log_time_ms), in_wall_time]
+}
+
+/// Up to `limit` of the messages whose delay has ended.
+pub(super) fn read_ended_delays(view: &View, mailbox: &str, now: Now, limit: usize) -> Result<Vec<IndexEntry>> {
+    let mut found = Vec::new();
+    for range in ended_delays(mailbox, now) {
+        found.extend(read(view, INDEX_MESSAGE_DELAYED, &range, limit - found.len())?);
+    }
+    Ok(found)
 }
 
 /// The numbers in an entry's key, as stored in its index.
@@ -354,7 +415,13 @@ mod tests {
     #[test]
     fn queue_entries_have_exactly_these_bytes() {
         let new = QueueEntry::new("m".into(), 2);
-        let deliveries = Deliveries { count: 1, token: 2, lease: 3, request_id: 4, reason: "r".into() };
+        let deliveries =
+            Deliveries { count: 1, token: 2, lease: 3, request_id: 4, reason: "r".into(), ..Deliveries::default() };
+        let with_consumer = Deliveries { consumer: "c".into(), ..deliveries.clone() };
+        let named = QueueEntry { state: State::Claimed { until_ms: 258 }, deliveries: with_consumer, ..new.clone() };
+        let in_transit = QueueEntry { ordering_key: "k".into(), first_mailbox: Some("f".into()), ..new.clone() };
+        let order_entry = in_transit.order_entry().unwrap();
+        assert_eq!((order_entry.scope, order_entry.key.as_ref()), (257, &b"f\0\x01k\0\x01\0\0\0\x02"[..]));
         let claimed = QueueEntry { state: State::Claimed { until_ms: 258 }, deliveries, ..new.clone() };
         let blocked = QueueEntry { state: State::Blocked, ordering_key: "k".into(), ..new.clone() };
         let parked = QueueEntry { state: State::Parked, destination: "d".into(), ..new.clone() };
@@ -363,6 +430,8 @@ mod tests {
         for (entry, scope, key, payload) in [
             (new, 512, &b"m\0\x01\0\0\0\x02"[..], &b""[..]),
             (claimed, 513, b"m\0\x01\0\0\0\0\0\0\x01\x02\0\0\0\x02", b"\x01\x02\x03\x04\x01r"),
+            (named, 513, b"m\0\x01\0\0\0\0\0\0\x01\x02\0\0\0\x02", b"\xFF\x01\x02\x03\x04\x01r\x01c"),
+            (in_transit, 512, b"m\0\x01\0\0\0\x02", b""),
             (parked, 517, b"m\0\x01d\0\x01\0\0\0\x02", b""),
             (blocked, 516, b"m\0\x01k\0\x01\0\0\0\x02", b""),
         ] {

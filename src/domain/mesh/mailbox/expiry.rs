@@ -16,8 +16,8 @@ use meshstore_core::{
 };
 
 use super::{
-    BATCH_BYTES,
-    discarded::{Cause, Discards},
+    BATCH_BYTES, Now,
+    discarded::{Discards, Reason},
     enqueue,
     entry::{QueuedMessage, State},
     ordering,
@@ -45,7 +45,7 @@ pub(super) fn is_due(record: &Record, wall_ms: u64) -> bool {
     record.entries.iter().any(|entry| entry.scope == INDEX_MESSAGE_EXPIRY && entry.key.as_ref() <= now.as_slice())
 }
 
-/// How many bytes the deletion of an expired message counts towards the size limit of a batch.
+/// How many bytes a message that expires or becomes a dead letter counts towards the size limit of a batch.
 pub(super) fn weight(message: &QueuedMessage) -> usize {
     message.record.value.len()
         + if routing::is_routed(message) || has_ordering_key(message) { NOTICE_WEIGHT } else { 0 }
@@ -56,14 +56,14 @@ fn has_ordering_key(message: &QueuedMessage) -> bool {
 }
 
 /// Extends `write` to delete and count expired messages, and to notify the origins of routed ones.
-pub(super) fn discard(view: &View, write: &mut Write, expired: &[QueuedMessage], wall_ms: u64) -> Result<()> {
+pub(super) fn discard(view: &View, write: &mut Write, expired: &[QueuedMessage], now: Now) -> Result<()> {
     let mut discards = Discards::default();
-    let mut arrivals = Arrivals::new(view, 0, false);
+    let mut arrivals = Arrivals::new(view, now, false);
     for message in expired {
         message.delete(write);
-        discards.count(Cause::Expired, &message.entry.mailbox);
+        discards.add(view, (&message.key, &message.record), &message.entry.mailbox, Reason::TimeToLive)?;
         if routing::is_routed(message) || (has_ordering_key(message) && routing::awaits_routing(view, message)?) {
-            routing::notify(view, write, &mut arrivals, message, Undeliverable::Expired, wall_ms)?;
+            routing::notify(view, write, &mut arrivals, message, Undeliverable::Expired, now.wall_ms)?;
         }
     }
     ordering::unblock_successors(view, write, expired)?;
@@ -105,7 +105,7 @@ impl Sweep for Expire {
             }
         }
         let mut write = Write::default();
-        discard(&view, &mut write, &expired, context.wall_ms)?;
+        discard(&view, &mut write, &expired, Now { wall_ms: context.wall_ms, ..Now::default() })?;
         let write = enqueue(&view, write)?;
         Ok(if expired.is_empty() { Step::Next } else { Step::Propose(write.guards, write.transaction) })
     }

@@ -20,7 +20,10 @@
 //! the message](receive::requeue) or claims it. A message is *blocked* while an earlier one has its [ordering
 //! key](ordering), and *parked* while no [path](routing) leads to its destination.
 //!
-//! Messages that an earlier release stored without a queue entry get theirs from [`backfill`].
+//! A mailbox is identified by an address, which belongs to a mesh node or to nobody ([`crate::topology::owners`]). Changes of the
+//! topology never touch mail: a removal only [suspends](suspension) a mailbox.
+//!
+//! Two migrations complete what an earlier release has stored: [`backfill`] and [`moves`].
 
 pub mod backfill;
 pub mod dead_letters;
@@ -29,6 +32,7 @@ mod enqueue;
 mod entry;
 pub(super) mod envelope;
 mod expiry;
+pub mod metered;
 pub mod moves;
 mod ordering;
 pub mod purge;
@@ -39,11 +43,16 @@ pub mod send;
 pub mod settings;
 pub mod settle;
 pub mod status;
+pub mod suspension;
 pub mod topics;
+pub mod trace;
+pub mod usage;
 
 pub use enqueue::enqueue;
+pub use entry::readied;
 pub use expiry::Expire;
 use meshstore_api::{Result, limits};
+use meshstore_core::View;
 pub use ordering::Unblock;
 
 use crate::check::check_name;
@@ -52,13 +61,35 @@ use crate::check::check_name;
 /// message may exceed it.
 const BATCH_BYTES: usize = 8 << 20;
 
+/// The end of a delay is a wall time if it is at least this, which is in the year 2001, and otherwise a log time.
+const MIN_WALL_MS: u64 = 1_000_000_000_000;
+
 /// The time at which a call is evaluated, on both clocks.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Now {
-    /// Log time, by which claims and delays expire.
+    /// Log time, by which claims expire.
     pub log_time_ms: u64,
-    /// Milliseconds since 1970, by which messages age and expire.
+    /// Milliseconds since 1970, by which messages age and expire, and delays end.
     pub wall_ms: u64,
+    /// Whether the cluster has reached the feature level `DETAILED_QUEUE_ENTRIES`. Until then, delays run in log time.
+    pub is_upgraded: bool,
+}
+
+impl Now {
+    /// The end of a delay that begins now.
+    fn after(self, delay_ms: u64) -> u64 {
+        delay_ms + if self.is_upgraded && self.wall_ms >= MIN_WALL_MS { self.wall_ms } else { self.log_time_ms }
+    }
+
+    /// The time until a claim or a delay ends, in milliseconds.
+    fn until(self, end_ms: u64) -> u64 {
+        end_ms.saturating_sub(if end_ms >= MIN_WALL_MS { self.wall_ms } else { self.log_time_ms })
+    }
+}
+
+/// Whether the migrations are done, so that every message is in its queue.
+pub fn is_migrated(view: &View) -> Result<bool> {
+    Ok(backfill::is_done(view)? && moves::are_done(view)?)
 }
 
 /// Checks the name of a mailbox. Errors: `InvalidArgument`.

@@ -1,82 +1,74 @@
-//! Carries out the [moves](crate::topology::mail_moves) that topology changes have queued: mail and durable
-//! subscriptions follow a renamed node, and the mail of a removed node becomes dead letters, unless it is only in
-//! transit there.
-//!
-//! Moves are carried out one after the other. While a move affects a mailbox, its consumers help to finish the move instead of
-//! receiving. A message keeps its position, so it stays ahead of those that were sent to the new name.
+//! A migration: finishes the moves of mail that release 0.1 has queued for renamed, removed and restored nodes. In that release, the
+//! address of a node changed with its name. Nothing queues a move now, and calls wait until none is left.
 
 use meshstore_api::{
-    Result, limits,
+    Result,
+    error::Fault,
     model::{
         keyspace::INDEX_MESSAGE_DEAD,
         transaction::{Compare, Operation},
     },
 };
 use meshstore_core::View;
+use meshstore_store::codec;
+use serde::Deserialize;
 
 use super::{
     backfill,
     entry::{self, ALL_STATES, Deliveries, QueueEntry, QueuedMessage, State},
     ordering, routing,
-    topics::subscriptions::{self, Transfer},
+    topics::subscriptions,
 };
 use crate::{
     Write,
-    erasure_state::{Erasure, Progress},
     mesh::message::{index, record::MessageRecord},
     topology::{
-        mail_moves::{self, MailMove, PendingMove},
-        read,
+        owners,
+        tombstone::{PREFIX, SCOPE},
     },
 };
 
-/// Whether there is a pending move of mail from or to this mailbox.
-pub fn concern(view: &View, mailbox: &str) -> Result<bool> {
-    let concerns = |pending: &PendingMove| match &pending.action {
-        MailMove::Rename { from, to } => from == mailbox || to == mailbox,
-        MailMove::Abandon { address, .. } | MailMove::Restore { address, .. } => address == mailbox,
-    };
-    Ok(mail_moves::pending(view)?.iter().any(concerns))
+/// What happens to the mail that had arrived when the move was queued. Frozen.
+#[derive(Debug, PartialEq, Eq, Deserialize)]
+enum MailMove {
+    /// It moves to the node's new address.
+    Rename { from: String, to: String },
+    /// It is dead-lettered, since the node is removed.
+    Abandon { address: String, node_id: String },
+    /// What was dead-lettered by the node's removal is requeued, since a rollback has restored the node.
+    Restore { address: String, node_id: String },
+}
+
+/// Moves share their scope with tombstones, and sort before them.
+pub(super) fn are_done(view: &View) -> Result<bool> {
+    Ok(!view.has_any(SCOPE, &[], Some(PREFIX))?)
 }
 
 /// The next step; `None` if all moves are finished.
 pub fn step(view: &View) -> Result<Option<Write>> {
-    let moves = mail_moves::pending(view)?;
+    let Some((key, record)) = view.records(SCOPE, &[], Some(PREFIX), 1)?.pop() else { return Ok(None) };
     // A move finds messages by their queue entries.
-    if !moves.is_empty() && !backfill::is_done(view)? {
+    if !backfill::is_done(view)? {
         return Ok(None);
     }
-    let mut write = Write::default();
-    for pending in moves.into_iter().take(limits::MAILBOX_BATCH) {
-        write.guards.push(Compare::Exists { key: pending.key.clone(), exists: true });
-        let work = next_work(view, &pending)?;
-        if !work.transaction.then.is_empty() {
-            return Ok(Some(write.with(work)));
-        }
-        write.transaction.then.push(Operation::Delete { key: pending.key });
+    let damaged = |error| view.fault(Fault::new(format!("a move of mail is damaged: {error}")));
+    let mut write = next_work(view, &codec::decode_payload(&record.value).map_err(damaged)?, record.mod_revision)?;
+    write.guards.push(Compare::Exists { key: key.clone(), exists: true });
+    if write.transaction.then.is_empty() {
+        write.transaction.then.push(Operation::Delete { key });
     }
-    Ok(Some(write).filter(|write| !write.transaction.then.is_empty()))
+    Ok(Some(write))
 }
 
-/// Erasure cleanup: finishes the pending moves, then deletes the records of vacated addresses, which name nodes that
-/// are gone.
-pub(crate) fn finish_for_erasure(view: &View, _: &Erasure) -> Result<Progress> {
-    if let Some(write) = step(view)? {
-        return Ok(Progress::Write(write.guards, write.transaction.then));
-    }
-    let deletions = mail_moves::forget_vacated(view, limits::MAILBOX_BATCH)?;
-    Ok(if deletions.is_empty() { Progress::Done } else { Progress::Write(Vec::new(), deletions) })
-}
-
-/// The next part of a move; empty if it is finished.
-fn next_work(view: &View, pending: &PendingMove) -> Result<Write> {
+/// The next part of the move that was queued at `revision`; empty if it is finished.
+fn next_work(view: &View, action: &MailMove, revision: u64) -> Result<Write> {
     let waiting = |mailbox: &str, states: &[u32], selects: &dyn Fn(&Deliveries) -> bool| {
-        entry::arrived_until(view, mailbox, states, pending.revision, selects)
+        entry::arrived_until(view, mailbox, states, revision, selects)
     };
     let mut write = Write::default();
-    match &pending.action {
+    match action {
         MailMove::Rename { from, to } => {
-            subscriptions::transfer(view, &mut write, from, Transfer::MoveTo(to), pending.revision)?;
+            subscriptions::transfer(view, &mut write, from, Some(to), revision)?;
             let messages = waiting(from, &ALL_STATES, &|_| true)?;
             for message in &messages {
                 move_to(view, &mut write, message, to)?;
@@ -84,14 +76,14 @@ fn next_work(view: &View, pending: &PendingMove) -> Result<Write> {
             ordering::unblock_successors(view, &mut write, &messages)?;
         }
         MailMove::Abandon { address, node_id } => {
-            subscriptions::transfer(view, &mut write, address, Transfer::Delete, pending.revision)?;
+            subscriptions::transfer(view, &mut write, address, None, revision)?;
             let deliverable: Vec<u32> = ALL_STATES.into_iter().filter(|state| *state != INDEX_MESSAGE_DEAD).collect();
             let messages = waiting(address, &deliverable, &|_| true)?;
             for message in &messages {
-                if let Some(previous_hop) = routing::previous_hop(message)
-                    && read::node_at(view, &previous_hop)?.is_some()
+                if let Some(first_hop) = routing::first_hop(message)
+                    && owners::at(view, &first_hop)?.is_some()
                 {
-                    routing::return_to_previous_hop(view, &mut write, message, previous_hop)?;
+                    routing::return_to_first_hop(view, &mut write, message, first_hop)?;
                     continue;
                 }
                 let count = message.entry.deliveries.count;
@@ -113,8 +105,7 @@ fn next_work(view: &View, pending: &PendingMove) -> Result<Write> {
     Ok(write)
 }
 
-/// The dead-letter reason for the mail of a removed node. Frozen, since a rollback finds these messages by their
-/// reason.
+/// The dead-letter reason for the mail of a removed node. Frozen, since `Restore` finds these messages by it.
 fn removal_reason(node_id: &str) -> String {
     format!("its receiver {node_id} was removed")
 }
@@ -129,4 +120,17 @@ fn move_to(view: &View, write: &mut Write, message: &QueuedMessage, to: &str) ->
     }
     message.reindex(write, &index::relist(&message.record.entries, &from, to, timestamp), &moved);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn moves_have_exactly_these_bytes() {
+        let decode = |bytes: &[u8]| codec::decode_payload::<MailMove>(bytes).unwrap();
+        assert_eq!(decode(b"\0\x01a\x01b"), MailMove::Rename { from: "a".into(), to: "b".into() });
+        assert_eq!(decode(b"\x01\x01a\x01n"), MailMove::Abandon { address: "a".into(), node_id: "n".into() });
+        assert_eq!(decode(b"\x02\x01a\x01n"), MailMove::Restore { address: "a".into(), node_id: "n".into() });
+    }
 }

@@ -4,6 +4,9 @@
 //! first entry of a key is its *head*. Order rests on one rule: a consumer claims only heads. Nothing ever gets in
 //! front of a head, since a redriven dead letter goes to the end of the queue.
 //!
+//! A routed message stays the head of its key in its first mailbox until it has arrived, or has ended. So only one message of a key is
+//! on its way at a time, and no change of the path can let another pass it.
+//!
 //! Blocking is only an optimisation. A message that follows the head is *blocked*: it is not in the ready index, so
 //! consumers need not skip it. Its sender blocks it if that is safe, and otherwise the first consumer that encounters
 //! it does. The write that removes a head unblocks its successor. Deletions that are unaware of queues cannot, so
@@ -15,7 +18,7 @@ use meshstore_api::{
     Result,
     model::{
         Key, ScopeId,
-        keyspace::{self, INDEX_MESSAGE_BLOCKED, INDEX_MESSAGE_ORDER},
+        keyspace::{self, INDEX_MESSAGE_BLOCKED, INDEX_MESSAGE_IN_TRANSIT, INDEX_MESSAGE_ORDER},
         transaction::Compare,
     },
 };
@@ -28,7 +31,6 @@ use meshstore_core::{
 use super::{
     BATCH_BYTES,
     entry::{self, QueueEntry, QueuedMessage, State},
-    moves,
 };
 use crate::{
     Write,
@@ -37,6 +39,7 @@ use crate::{
 };
 
 const ORDER: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_ORDER);
+const IN_TRANSIT: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_IN_TRANSIT);
 const BLOCKED: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_BLOCKED);
 /// The shortest pause between two passes, in milliseconds.
 const PAUSE_MS: u64 = 1_000;
@@ -61,11 +64,17 @@ pub(super) fn last(view: &View, mailbox: &str, ordering_key: &str) -> Result<Opt
 
 /// The head of a message's ordering key; `None` if the message is the head itself, or has no ordering key.
 pub(super) fn head_before(view: &View, message: &QueuedMessage) -> Result<Option<IndexEntry>> {
-    let QueueEntry { mailbox, ordering_key, .. } = &message.entry;
-    if ordering_key.is_empty() {
+    let QueueEntry { mailbox, ordering_key, first_mailbox, .. } = &message.entry;
+    if ordering_key.is_empty() || first_mailbox.is_some() {
         return Ok(None);
     }
-    let head = entry::read(view, INDEX_MESSAGE_ORDER, &with_key(mailbox, ordering_key), 1)?.pop();
+    let range = with_key(mailbox, ordering_key);
+    if view.has_any(IN_TRANSIT, &[], None)?
+        && let Some(on_its_way) = entry::read(view, INDEX_MESSAGE_IN_TRANSIT, &range, 1)?.pop()
+    {
+        return Ok(Some(on_its_way));
+    }
+    let head = entry::read(view, INDEX_MESSAGE_ORDER, &range, 1)?.pop();
     Ok(head.filter(|head| head.record_key != message.key))
 }
 
@@ -80,7 +89,7 @@ pub(super) fn block(view: &View, write: &mut Write, message: &QueuedMessage, hea
 /// Whether a message can arrive blocked. If so, guards the write by the state of its predecessor.
 ///
 /// That is safe if the predecessor is not claimed: whoever acknowledges the predecessor later will see the new message.
-/// An acknowledgement that is already in flight would not, and neither would a step of a move.
+/// An acknowledgement that is already in flight would not.
 pub(super) fn arrives_blocked(view: &View, write: &mut Write, key: &Key, arriving: &QueueEntry) -> Result<bool> {
     // An open transaction would depend on the predecessor until its commit.
     if view.is_uncommitted() {
@@ -89,7 +98,7 @@ pub(super) fn arrives_blocked(view: &View, write: &mut Write, key: &Key, arrivin
     let last = last(view, &arriving.mailbox, &arriving.ordering_key)?;
     let Some(last) = last.filter(|last| last.record_key != *key) else { return Ok(false) };
     let predecessor = QueuedMessage::at(view, &last)?;
-    if matches!(predecessor.entry.state, State::Claimed { .. }) || moves::concern(view, &arriving.mailbox)? {
+    if matches!(predecessor.entry.state, State::Claimed { .. }) {
         return Ok(false);
     }
     predecessor.guard(write);
@@ -101,7 +110,8 @@ pub(super) fn arrives_blocked(view: &View, write: &mut Write, key: &Key, arrivin
 pub(super) fn unblock_successors(view: &View, write: &mut Write, leaving: &[QueuedMessage]) -> Result<()> {
     let keyed = || leaving.iter().filter(|message| !message.entry.ordering_key.is_empty());
     let leaving_keys: BTreeSet<&Key> = keyed().map(|message| &message.key).collect();
-    let groups: BTreeSet<_> = keyed().map(|message| (&message.entry.mailbox, &message.entry.ordering_key)).collect();
+    let groups: BTreeSet<_> =
+        keyed().map(|message| (message.entry.ordering_mailbox(), &message.entry.ordering_key)).collect();
     if groups.is_empty() {
         return Ok(());
     }
@@ -151,7 +161,7 @@ impl Sweep for Unblock {
     fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
         if self.from.is_empty() {
             let changed = |scope| (context.account)(scope).last_revision;
-            let last_change = changed(ORDER).max(changed(BLOCKED));
+            let last_change = changed(ORDER).max(changed(IN_TRANSIT)).max(changed(BLOCKED));
             if (context.account)(BLOCKED).count == 0 || self.last_change.replace(last_change) == Some(last_change) {
                 return Ok(Step::Rest(PAUSE_MS));
             }

@@ -7,7 +7,11 @@ use meshstore_api::{
 use meshstore_core::View;
 use serde::{Deserialize, Serialize};
 
-use super::{check_mailbox, entry};
+use super::{
+    check_mailbox,
+    discarded::{Discards, Reason},
+    entry,
+};
 use crate::{Write, mesh::message::not_overwritten};
 
 /// A request to purge a mailbox.
@@ -20,6 +24,8 @@ pub struct Purge {
     pub until_revision: u64,
     /// Whether only dead letters are deleted.
     pub dead_letters_only: bool,
+    /// The caller.
+    pub principal: String,
 }
 
 /// The result of one step of a purge. Frozen, since sessions cache it.
@@ -38,7 +44,9 @@ pub fn step(view: &View, purge: &Purge) -> Result<(Write, Purged)> {
     let states: &[u32] = if purge.dead_letters_only { &[INDEX_MESSAGE_DEAD] } else { &entry::ALL_STATES };
     let messages = entry::arrived_until(view, &purge.mailbox, states, until_revision, |_| true)?;
     let mut write = Write::default();
+    let mut discards = Discards::default();
     for message in &messages {
+        discards.add(view, (&message.key, &message.record), &purge.mailbox, Reason::Purge(purge.principal.clone()))?;
         if purge.dead_letters_only {
             message.delete(&mut write);
             continue;
@@ -47,5 +55,6 @@ pub fn step(view: &View, purge: &Purge) -> Result<(Write, Purged)> {
         write.guards.push(not_overwritten(message.key.clone(), message.record.mod_revision));
         write.transaction.then.push(Operation::Delete { key: message.key.clone() });
     }
+    discards.add_to(view, &mut write)?;
     Ok((write, Purged { count: messages.len() as u64, until_revision }))
 }

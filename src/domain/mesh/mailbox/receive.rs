@@ -19,12 +19,12 @@ use meshstore_api::{
 use meshstore_core::{View, queue::QueueLengths, view::IndexEntry};
 
 use super::{
-    BATCH_BYTES, Now, check_mailbox,
+    BATCH_BYTES, MIN_WALL_MS, Now, check_mailbox,
     entry::{self, Deliveries, IndexKey, LOST_CLAIM, QueuedMessage, State},
     expiry, ordering, settings,
     settle::release_claimed,
 };
-use crate::{Write, check::check_count, lease, mesh::message};
+use crate::{Write, check::check_count, lease, list::Range, mesh::message, topology::owners};
 
 /// The largest token. Numbers up to 2^53 - 1 are exact in every JSON parser.
 const MAX_TOKEN: u64 = (1 << 53) - 1;
@@ -50,6 +50,8 @@ pub struct Claiming<'a> {
     pub now: Now,
     /// The token of the claims.
     pub token: u64,
+    /// The caller; empty if it is not authenticated.
+    pub consumer: &'a str,
     /// The messages that other calls are about to change.
     pub reserved: &'a HashSet<Key>,
     /// The messages that this call deletes in the same transaction.
@@ -152,7 +154,7 @@ pub fn resume(view: &View, request: &Receive, now_ms: u64) -> Result<Vec<Claimed
         let State::Claimed { until_ms } = message.entry.state else { continue };
         if until_ms > now_ms && bytes < limits::PAGE_BYTES {
             let delivery = deliver(view, message, &message.entry.deliveries, until_ms - now_ms)?;
-            bytes += message::response_bytes(&message.record, &delivery.stored.value);
+            bytes += delivered_bytes(message, &delivery);
             mail.push(delivery);
         }
     }
@@ -160,21 +162,33 @@ pub fn resume(view: &View, request: &Receive, now_ms: u64) -> Result<Vec<Claimed
 }
 
 fn deliver(view: &View, message: &QueuedMessage, claim: &Deliveries, claim_ms: u64) -> Result<ClaimedMessage> {
-    Ok(ClaimedMessage { stored: message.decode(view)?, token: claim.token, delivery_count: claim.count, claim_ms })
+    let mut stored = message.decode(view)?;
+    // Otherwise an answer to a node of another mesh would reach its namesake.
+    for name in [&mut stored.value.from, &mut stored.value.envelope.origin] {
+        *name = owners::seen_from(view, &message.entry.mailbox, std::mem::take(name))?;
+    }
+    Ok(ClaimedMessage { stored, token: claim.token, delivery_count: claim.count, claim_ms })
 }
 
-/// Requeues the messages whose claim has expired by `now_ms` (log time), and those whose lease has ended according to
+/// The size of a delivery for its consumer, which also fetches large content.
+fn delivered_bytes(message: &QueuedMessage, delivery: &ClaimedMessage) -> usize {
+    let delivered = &delivery.stored.value;
+    let large_bytes = delivered.large.map_or(0, |large| usize::try_from(large.size).unwrap_or(usize::MAX));
+    message::response_bytes(&message.record, delivered).max(large_bytes)
+}
+
+/// Requeues the messages whose claim has expired, and those whose lease has ended according to
 /// `survey`, which must come from the same view. Messages that have reached their delivery limit become dead letters.
 pub fn requeue(
     view: &View,
     mailbox: &str,
-    now_ms: u64,
+    now: Now,
     survey: ClaimSurvey,
     reserved: &HashSet<Key>,
 ) -> Result<Selection> {
     let mut candidates = survey.orphans;
     if view.queue_lengths(mailbox.as_bytes())?.of(INDEX_MESSAGE_CLAIMED) > 0 {
-        let due = entry::due(mailbox, now_ms);
+        let due = entry::due(mailbox, now.log_time_ms);
         candidates.extend(entry::read(view, INDEX_MESSAGE_CLAIMED, &due, limits::MAILBOX_BATCH)?);
     }
     let mut selection = Selection::default();
@@ -192,18 +206,11 @@ pub fn requeue(
             break;
         }
         let message = QueuedMessage::at(view, found)?;
-        bytes += message.record.value.len();
+        bytes += expiry::weight(&message);
         selection.keys.push(message.key.clone());
         messages.push(message);
     }
-    release_claimed(
-        view,
-        &mut selection.write,
-        messages,
-        &settings::effective(view, mailbox)?,
-        State::Ready,
-        LOST_CLAIM,
-    )?;
+    release_claimed(view, &mut selection.write, messages, State::Ready, LOST_CLAIM, now)?;
     Ok(selection)
 }
 
@@ -268,9 +275,11 @@ impl Claiming<'_> {
                 break;
             }
             let reason = earlier.reason.clone();
-            let claim = Deliveries { count, token: self.token, lease: *lease, request_id: *request_id, reason };
+            let consumer = if self.now.is_upgraded { self.consumer.into() } else { String::new() };
+            let claim =
+                Deliveries { count, token: self.token, lease: *lease, request_id: *request_id, reason, consumer };
             let mail = deliver(view, &message, &claim, claim_ms)?;
-            bytes += message::response_bytes(&message.record, &mail.stored.value);
+            bytes += delivered_bytes(&message, &mail);
             deliveries.push((message.position(), mail));
             message.change_state(
                 &mut claimed.write,
@@ -283,7 +292,7 @@ impl Claiming<'_> {
             }
         }
         claimed.leaves_more = candidates.len() >= max_count || claimed.keys.len() < candidates.len();
-        expiry::discard(view, &mut claimed.write, &expired, self.now.wall_ms)?;
+        expiry::discard(view, &mut claimed.write, &expired, self.now)?;
         deliveries.sort_by_key(|(position, _)| *position);
         claimed.mail = deliveries.into_iter().map(|(_, mail)| mail).collect();
         Ok(claimed)
@@ -293,12 +302,15 @@ impl Claiming<'_> {
     fn candidates(&self, view: &View, lengths: &QueueLengths, max_count: usize) -> Result<Vec<IndexEntry>> {
         let Self { request, reserved, .. } = *self;
         let length = |index| usize::try_from(lengths.of(index)).unwrap_or(usize::MAX);
-        let lane = |index, range| -> Result<_> {
-            let entries = entry::read(view, index, &range, (max_count + reserved.len()).min(length(index)))?;
-            Ok(entries.into_iter().filter(|found| !reserved.contains(&found.record_key)))
-        };
-        let ready = lane(INDEX_MESSAGE_READY, entry::full_range(&request.mailbox))?;
-        let due = lane(INDEX_MESSAGE_DELAYED, entry::due(&request.mailbox, self.now.log_time_ms))?;
+        let limit = |index| (max_count + reserved.len()).min(length(index));
+        let lane = |entries: Vec<IndexEntry>| entries.into_iter().filter(|found| !reserved.contains(&found.record_key));
+        let mailbox = &request.mailbox;
+        let ready =
+            lane(entry::read(view, INDEX_MESSAGE_READY, &entry::full_range(mailbox), limit(INDEX_MESSAGE_READY))?);
+        let due = lane(match limit(INDEX_MESSAGE_DELAYED) {
+            0 => Vec::new(),
+            limit => entry::read_ended_delays(view, mailbox, self.now, limit)?,
+        });
         let mut lanes = if self.delayed_first { [due, ready] } else { [ready, due] };
         let interleaved = std::iter::from_fn(|| {
             let [next, other] = &mut lanes;
@@ -310,13 +322,19 @@ impl Claiming<'_> {
     }
 }
 
-/// The log time at which the next claim or delay of a mailbox expires.
-pub fn next_due_ms(view: &View, mailbox: &str) -> Result<Option<u64>> {
+/// The time until the next claim or delay of a mailbox ends, in milliseconds.
+pub fn next_due_in_ms(view: &View, mailbox: &str, now: Now) -> Result<Option<u64>> {
     let lengths = view.queue_lengths(mailbox.as_bytes())?;
     let mut times = Vec::new();
-    for index in [INDEX_MESSAGE_CLAIMED, INDEX_MESSAGE_DELAYED].into_iter().filter(|index| lengths.of(*index) > 0) {
-        for first in entry::read(view, index, &entry::full_range(mailbox), 1)? {
-            times.push(IndexKey::of(view, &first)?.until_ms);
+    // The first in log time, and the first in wall time.
+    for (index, from_ms) in
+        [(INDEX_MESSAGE_CLAIMED, 0), (INDEX_MESSAGE_DELAYED, 0), (INDEX_MESSAGE_DELAYED, MIN_WALL_MS)]
+    {
+        if lengths.of(index) > 0 {
+            let range = Range { start: entry::position_at(mailbox, from_ms), ..entry::full_range(mailbox) };
+            for first in entry::read(view, index, &range, 1)? {
+                times.push(now.until(IndexKey::of(view, &first)?.until_ms));
+            }
         }
     }
     Ok(times.into_iter().min())

@@ -28,6 +28,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
+    Now,
     entry::QueuedMessage,
     expiry,
     send::{Outbox, SendContext, ServiceLookup},
@@ -110,7 +111,7 @@ impl Request {
         if view.record(&message::key(&id)?)?.is_some() {
             return Err(Error::already_exists(kind::MESSAGE, id));
         }
-        let (mut write, _) = self.outbox.with_receivers(resolve)?.decide(view, &[], 0)?;
+        let (mut write, _) = self.outbox.with_receivers(resolve)?.decide(view, &[], Now::default())?;
         write.guards.push(Compare::Exists { key: self.key(), exists: false });
         write.transaction.then.push(put(self.id, &RequestState::Pending, self.timeout_ms + GRACE_MS));
         Ok(write)

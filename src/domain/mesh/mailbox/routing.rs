@@ -5,16 +5,12 @@
 //! it is found if the node at which it is in transit fails. Notices have that entry, too: a message with it is accepted while disk
 //! space is low.
 
-use std::collections::BTreeSet;
-
 use meshstore_api::{
     Error, Result, limits,
     model::{
         Entry,
         key::unescape,
-        keyspace::{
-            INDEX_MESSAGE_DELAYED, INDEX_MESSAGE_ORDER, INDEX_MESSAGE_PARKED, INDEX_MESSAGE_READY, INDEX_MESSAGE_ROUTED,
-        },
+        keyspace::{INDEX_MESSAGE_PARKED, INDEX_MESSAGE_READY, INDEX_MESSAGE_ROUTED},
         mail::{DESTINATION_HEADER, Envelope, MESSAGE_ID_HEADER, UNDELIVERABLE_HEADER},
         transaction::Operation,
     },
@@ -25,19 +21,18 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 use super::{
     BATCH_BYTES, Now,
     entry::{self, Deliveries, QueueEntry, QueuedMessage, State},
-    envelope, expiry, moves, ordering,
+    envelope, expiry, ordering,
     send::Arrivals,
     settle::Claims,
     topics,
 };
 use crate::{
     Write,
-    list::Range,
     mesh::message::{
         self, index,
         record::{Body, MessageRecord},
     },
-    topology::{ENGINES, read},
+    topology::{ENGINES, owners},
 };
 
 /// Max unclaimed messages that one transaction examines or changes.
@@ -64,6 +59,7 @@ pub(super) enum Undeliverable {
     Expired,
     NoSuchNode,
     HopLimit,
+    DeadLetter,
 }
 
 impl Undeliverable {
@@ -72,6 +68,7 @@ impl Undeliverable {
             Self::Expired => "expired",
             Self::NoSuchNode => "no-such-node",
             Self::HopLimit => "hop-limit",
+            Self::DeadLetter => "dead-letter",
         }
     }
 
@@ -80,6 +77,7 @@ impl Undeliverable {
             Self::Expired => "it expired",
             Self::NoSuchNode => "its destination is not a node of the mesh",
             Self::HopLimit => "it reached its hop limit",
+            Self::DeadLetter => "it became a dead letter",
         }
     }
 }
@@ -94,31 +92,31 @@ pub struct Route {
 }
 
 impl Route {
-    /// Routes the messages of the node with this name. Errors: `InvalidArgument`; those of `next_hop`.
+    /// Routes the messages of a node. `next_hop` gets a destination, and the revision at which the message was sent. Errors:
+    /// `InvalidArgument`; those of `next_hop`.
     pub(crate) fn decide(
         &self,
         view: &View,
-        node_name: &str,
         now: Now,
-        next_hop: impl Fn(&str) -> Result<NextHop>,
+        next_hop: impl Fn(&str, u64) -> Result<NextHop>,
     ) -> Result<Write> {
         let mailbox = self.claims.mailbox();
-        let is_transit = |record: &MessageRecord| is_for_another_node(record, node_name, mailbox);
+        let is_transit = |record: &MessageRecord| is_for_another_node(view, mailbox, &record.envelope.destination);
         let mut batch = Batch::new(view, now);
         for message in self.claims.held(view, now.log_time_ms, &mut batch.write)? {
             let record = MessageRecord::read(view, &message.key, &message.record)?;
-            if !is_transit(&record) {
+            if !is_transit(&record)? {
                 return Err(Error::invalid(
                     "claims",
                     message.id(),
                     "must name messages whose destination is another node",
                 ));
             }
-            batch.add(next_hop(&record.envelope.destination)?, message, record)?;
+            batch.add(next_hop(&record.envelope.destination, message.record.create_revision)?, message, record)?;
         }
-        let limit = if self.include_ready && !moves::concern(view, mailbox)? { BATCH } else { 0 };
+        let limit = if self.include_ready { BATCH } else { 0 };
         let mut read_bytes = 0;
-        let due = entry::read(view, INDEX_MESSAGE_DELAYED, &entry::due(mailbox, now.log_time_ms), limit / 2)?;
+        let due = entry::read_ended_delays(view, mailbox, now, limit / 2)?;
         let ready = entry::read(view, INDEX_MESSAGE_READY, &entry::full_range(mailbox), limit - due.len())?;
         for found in due.into_iter().chain(ready) {
             if batch.bytes >= limits::PAGE_BYTES || read_bytes >= BATCH_BYTES {
@@ -127,11 +125,11 @@ impl Route {
             let message = QueuedMessage::at(view, &found)?;
             let record = MessageRecord::read(view, &message.key, &message.record)?;
             read_bytes += size(&message, &record);
-            if is_transit(&record)
+            if is_transit(&record)?
                 && !expiry::is_due(&message.record, now.wall_ms)
                 && ordering::head_before(view, &message)?.is_none()
             {
-                batch.add(next_hop(&record.envelope.destination)?, message, record)?;
+                batch.add(next_hop(&record.envelope.destination, message.record.create_revision)?, message, record)?;
             }
         }
         ordering::unblock_successors(view, &mut batch.write, &batch.departed)?;
@@ -140,8 +138,9 @@ impl Route {
 }
 
 /// Whether a message in the mailbox of a node has a destination other than that node.
-fn is_for_another_node(record: &MessageRecord, node_name: &str, mailbox: &str) -> bool {
-    !["", node_name, mailbox].contains(&record.envelope.destination.as_str())
+pub(crate) fn is_for_another_node(view: &View, mailbox: &str, destination: &str) -> Result<bool> {
+    Ok(!destination.is_empty()
+        && owners::destination(view, mailbox, destination)?.is_none_or(|member| member.address() != mailbox))
 }
 
 /// A write that routes messages.
@@ -150,14 +149,14 @@ struct Batch<'v> {
     now: Now,
     write: Write,
     arrivals: Arrivals<'v>,
-    /// The messages that leave the queue.
+    /// The messages that have arrived, or will not.
     departed: Vec<QueuedMessage>,
     bytes: usize,
 }
 
 impl<'v> Batch<'v> {
     fn new(view: &'v View, now: Now) -> Self {
-        let arrivals = Arrivals::new(view, now.log_time_ms, true);
+        let arrivals = Arrivals::new(view, now, true);
         Self { view, now, write: Write::default(), arrivals, departed: Vec::new(), bytes: 0 }
     }
 
@@ -172,7 +171,7 @@ impl<'v> Batch<'v> {
                 if self.arrivals.has_capacity(&address, u64::MAX)? {
                     return self.forward(message, MessageRecord { to: address, ..record }, transit_id);
                 }
-                State::Delayed { until_ms: self.now.log_time_ms + FULL_DELAY_MS }
+                State::Delayed { until_ms: self.now.after(FULL_DELAY_MS) }
             }
         };
         let destination = record.envelope.destination;
@@ -190,10 +189,18 @@ impl<'v> Batch<'v> {
         record.from.clone_from(&message.entry.mailbox);
         record.timestamp = self.now.wall_ms.cast_signed();
         message.guard(&mut self.write);
-        self.arrivals.add(&mut self.write, message.key.clone(), record, &envelope, 0)?;
-        let transit = transit_id.as_deref().map(|node_id| Transit { node_id, previous_hop: &message.entry.mailbox });
-        mark_last_arrival(&mut self.write, transit);
-        self.departed.push(message);
+        let Some(node_id) = &transit_id else {
+            self.arrivals.add(&mut self.write, message.key.clone(), record, &envelope, 0)?;
+            mark_last_arrival(&mut self.write, None);
+            self.departed.push(message);
+            return Ok(());
+        };
+        let first_mailbox = (!envelope.ordering_key.is_empty()).then(|| message.entry.ordering_mailbox().into());
+        let queued =
+            QueueEntry { ordering_key: envelope.ordering_key, first_mailbox, ..QueueEntry::new(record.to.clone(), 0) };
+        self.arrivals.store(&mut self.write, message.key.clone(), record, envelope.expires_at_ms, queued)?;
+        let first_hop = first_hop(&message).unwrap_or(message.entry.mailbox);
+        mark_last_arrival(&mut self.write, Some(Transit { node_id, first_hop: &first_hop }));
         Ok(())
     }
 
@@ -217,14 +224,14 @@ fn size(message: &QueuedMessage, record: &MessageRecord) -> usize {
 #[derive(Clone, Copy)]
 struct Transit<'a> {
     node_id: &'a str,
-    /// The address from which it has come.
-    previous_hop: &'a str,
+    /// The address at which it began, and to which it returns if the node fails. Release 0.1 stored that of the previous hop.
+    first_hop: &'a str,
 }
 
 /// The index entry of a routed message. `transit` is `None` at its origin and its destination.
 fn routed_entry(transit: Option<Transit<'_>>) -> Entry {
     let key = match transit {
-        Some(Transit { node_id, previous_hop }) => index::names_key(&[node_id, previous_hop]),
+        Some(Transit { node_id, first_hop }) => index::names_key(&[node_id, first_hop]),
         None => index::names_key(&[""]),
     };
     index::plain_entry(INDEX_MESSAGE_ROUTED, key)
@@ -242,8 +249,8 @@ fn second_name(key: &[u8]) -> Option<String> {
     index::first_name(unescape(key)?.1)
 }
 
-/// The address from which a message has come, if it is in transit.
-pub(super) fn previous_hop(message: &QueuedMessage) -> Option<String> {
+/// The address at which a message began, if it is in transit.
+pub(super) fn first_hop(message: &QueuedMessage) -> Option<String> {
     second_name(&message.record.entries.iter().find(|entry| entry.scope == INDEX_MESSAGE_ROUTED)?.key)
 }
 
@@ -251,16 +258,17 @@ pub(super) fn previous_hop(message: &QueuedMessage) -> Option<String> {
 /// never have been parked, and so have no routed entry.
 pub(super) fn awaits_routing(view: &View, message: &QueuedMessage) -> Result<bool> {
     let mailbox = &message.entry.mailbox;
-    let Some(node) = read::node_at(view, mailbox)?.map(|node| node.value) else { return Ok(false) };
-    Ok(view.record(&ENGINES.key(node.id.as_bytes()))?.is_some()
-        && is_for_another_node(&MessageRecord::read(view, &message.key, &message.record)?, &node.name, mailbox))
+    let Some(owner) = owners::at(view, mailbox)? else { return Ok(false) };
+    let destination = MessageRecord::read(view, &message.key, &message.record)?.envelope.destination;
+    Ok(view.record(&ENGINES.key(owner.node_id.as_bytes()))?.is_some()
+        && is_for_another_node(view, mailbox, &destination)?)
 }
 
 pub(super) fn is_routed(message: &QueuedMessage) -> bool {
     message.record.entries.iter().any(|entry| entry.scope == INDEX_MESSAGE_ROUTED)
 }
 
-fn unrouted_entries(message: &QueuedMessage) -> Vec<Entry> {
+pub(super) fn unrouted_entries(message: &QueuedMessage) -> Vec<Entry> {
     message.record.entries.iter().filter(|entry| entry.scope != INDEX_MESSAGE_ROUTED).cloned().collect()
 }
 
@@ -281,6 +289,7 @@ pub(super) fn notify(
     }
     let id = message.id();
     let from = message.entry.mailbox.clone();
+    let destination = owners::destination_name(view, &from, destination)?;
     let content = format!("message {id} for {destination} got no further than {from}: {}", cause.reason());
     let key = message::key(&topics::id_text(xxh3_128_with_seed(id.as_bytes(), view.revision())))?;
     let mut envelope = Envelope { correlation_id, expires_at_ms: wall_ms + NOTICE_TTL_MS, ..Envelope::default() };
@@ -316,62 +325,36 @@ pub(crate) fn unpark(view: &View, must_wait: impl Fn(&str, &str) -> Result<bool>
     Ok(write)
 }
 
-/// Returns a batch of the messages that are in transit at the nodes in `absent_ids` to their previous hops, provided
-/// that these hops are present.
-pub(crate) fn recall<'a>(
-    view: &View,
-    absent_ids: impl Iterator<Item = &'a String>,
-    is_present: impl Fn(&str) -> Result<bool>,
-) -> Result<Write> {
+/// Returns a batch of the messages in transit to their first hops. `is_stranded` is called once for each pair of a node's id and the
+/// address of a first hop.
+pub(crate) fn recall(view: &View, is_stranded: impl Fn(&str, &str) -> Result<bool>) -> Result<Write> {
     let mut messages = MessageBatch::default();
-    for node_id in absent_ids {
-        let mut rest = index::with_prefix(&index::names_key(&[node_id]));
-        while messages.is_below_limits()
-            && let Some(first) = entry::read(view, INDEX_MESSAGE_ROUTED, &rest, 1)?.pop()
-        {
-            let sender = second_name(&first.entry_key).unwrap_or_default();
-            let group = index::with_prefix(&index::names_key(&[node_id, &sender]));
-            let Some(end) = &group.end else { break };
-            rest.start = end.to_vec();
-            if is_present(&sender)? {
-                collect_in_order(view, group, &sender, &mut messages)?;
-            }
+    // The messages at their origins and destinations come first.
+    let mut next = index::with_prefix(&index::names_key(&[""])).end;
+    while let Some(start) = next.take().filter(|_| messages.is_below_limits())
+        && let Some(first) = view.entries(INDEX_MESSAGE_ROUTED, &start, None, 1)?.pop()
+    {
+        let node_id = index::first_name(&first.entry_key).unwrap_or_default();
+        let sender = second_name(&first.entry_key).unwrap_or_default();
+        let group = index::with_prefix(&index::names_key(&[&node_id, &sender]));
+        next.clone_from(&group.end);
+        if is_stranded(&node_id, &sender)? {
+            index::scan(view, INDEX_MESSAGE_ROUTED, group, |found| Ok(messages.add(QueuedMessage::at(view, &found)?)))?;
         }
     }
     let mut write = Write::default();
     for message in &messages.messages {
-        match previous_hop(message).filter(|_| message.entry.state != State::Dead) {
-            Some(address) => return_to_previous_hop(view, &mut write, message, address)?,
+        match first_hop(message).filter(|_| message.entry.state != State::Dead) {
+            Some(address) => return_to_first_hop(view, &mut write, message, address)?,
             // The message stays where it is. Dropping its routed entry keeps the next scan from finding it again.
             None => message.reindex(&mut write, &unrouted_entries(message), &message.entry),
         }
     }
-    ordering::unblock_successors(view, &mut write, &messages.messages)?;
     Ok(write)
 }
 
-/// Collects the messages in transit from one sender. Messages with an ordering key are collected starting with the
-/// earliest, so that they stay in order.
-fn collect_in_order(view: &View, group: Range, sender: &str, messages: &mut MessageBatch) -> Result<()> {
-    let mut ordering_keys = BTreeSet::new();
-    index::scan(view, INDEX_MESSAGE_ROUTED, group, |found| {
-        let message = QueuedMessage::at(view, &found)?;
-        let QueueEntry { mailbox, ordering_key, .. } = &message.entry;
-        if ordering_key.is_empty() {
-            return Ok(messages.add(message));
-        }
-        if ordering_keys.insert(ordering_key.clone()) {
-            index::scan(view, INDEX_MESSAGE_ORDER, ordering::with_key(mailbox, ordering_key), |found| {
-                let message = QueuedMessage::at(view, &found)?;
-                Ok(previous_hop(&message).as_deref() != Some(sender) || messages.add(message))
-            })?;
-        }
-        Ok(messages.is_below_limits())
-    })
-}
-
-/// Extends `write` to make a message in transit ready at its previous hop.
-pub(super) fn return_to_previous_hop(
+/// Extends `write` to make a message in transit ready at its first hop.
+pub(super) fn return_to_first_hop(
     view: &View,
     write: &mut Write,
     message: &QueuedMessage,
@@ -380,8 +363,13 @@ pub(super) fn return_to_previous_hop(
     let MessageRecord { from, timestamp, .. } = MessageRecord::decode(view, &message.key, &message.record)?;
     let mut entries = index::relist(&unrouted_entries(message), &from, &address, timestamp);
     entries.push(routed_entry(None));
-    let ordering_key = message.entry.ordering_key.clone();
-    message.reindex(write, &entries, &QueueEntry { ordering_key, ..QueueEntry::new(address, message.entry.ordinal) });
+    let returned = QueueEntry {
+        mailbox: address,
+        state: State::Ready,
+        deliveries: Deliveries::default(),
+        ..message.entry.clone()
+    };
+    message.reindex(write, &entries, &returned);
     Ok(())
 }
 

@@ -11,19 +11,20 @@ use meshstore_api::{
     model::{
         Key, Refusal, kind,
         mail::MailReceipt,
-        mailbox::{Claim, MailboxSettings, Nack},
+        mailbox::{Claim, Nack},
         mesh::Transaction,
     },
 };
 use meshstore_core::{View, constants::REPLACED_BYTES};
 
 use super::{
-    check_mailbox,
-    entry::{Deliveries, LOST_CLAIM, QueuedMessage, State},
+    Now, check_mailbox,
+    entry::{Deliveries, QueuedMessage, State},
     ordering,
     receive::claimed_by,
     request,
-    send::Outbox,
+    routing::{self, Undeliverable},
+    send::{Arrivals, Outbox},
     settings,
 };
 use crate::{
@@ -147,18 +148,19 @@ pub fn changes(transaction: Transaction) -> Result<Write> {
     transaction::write(transaction)
 }
 
-/// Deletes claimed messages, sends mail, and makes `changes`. `now_ms` is the current log time. Errors: `NotFound` if a
+/// Deletes claimed messages, sends mail, and makes `changes`. Errors: `NotFound` if a
 /// claim is lost, or is on a request that has timed out; those of sending.
 pub fn commit(
     view: &View,
     claims: Option<&Claims>,
     outbox: &Outbox,
     changes: &Write,
-    now_ms: u64,
+    now: Now,
 ) -> Result<(Write, Vec<MailReceipt>)> {
+    let now_ms = now.log_time_ms;
     let mut write = changes.clone();
     let acknowledged = claims.map(|claims| claims.messages(view, now_ms, &mut write)).transpose()?.unwrap_or_default();
-    let (sending, receipts) = outbox.decide(view, &acknowledged, now_ms)?;
+    let (sending, receipts) = outbox.decide(view, &acknowledged, now)?;
     let mut write = write.with(sending);
     for message in &acknowledged {
         // Mail with the id of an acknowledged message forwards it.
@@ -225,45 +227,49 @@ pub enum Claimant {
     Token(u64),
 }
 
-/// Negatively acknowledges claimed messages, which requeues, delays or dead-letters them. `now_ms` is the current log
-/// time. Errors: `InvalidArgument`; `NotFound` if a claim is lost.
-pub fn nack(view: &View, claims: &Claims, nack: &Nack, now_ms: u64) -> Result<Write> {
+/// Negatively acknowledges claimed messages, which requeues, delays or dead-letters them.
+///
+/// Errors: `InvalidArgument`; `NotFound` if a claim is lost.
+pub fn nack(view: &View, claims: &Claims, nack: &Nack, now: Now) -> Result<Write> {
     let Nack { delay_ms, dead_letter, reason } = nack;
     check_range("delay_ms", *delay_ms, 0..=limits::DELAY_MAX_MS)?;
     check_length("reason", reason.len(), limits::ID_BYTES)?;
     let state = match (*dead_letter, *delay_ms) {
         (false, 0) => State::Ready,
-        (false, delay_ms) => State::Delayed { until_ms: now_ms + delay_ms },
+        (false, delay_ms) => State::Delayed { until_ms: now.after(delay_ms) },
         (true, 0) => State::Dead,
         (true, delay_ms) => return Err(Error::invalid("delay_ms", delay_ms.to_string(), "must be 0 for dead letters")),
     };
-    let settings = settings::effective(view, &claims.mailbox)?;
     let mut write = Write::default();
-    let messages = claims.messages(view, now_ms, &mut write)?;
-    release_claimed(view, &mut write, messages, &settings, state, reason)?;
+    let messages = claims.messages(view, now.log_time_ms, &mut write)?;
+    release_claimed(view, &mut write, messages, state, reason, now)?;
     Ok(write)
 }
 
-/// Extends `write` to put claimed messages into this state, or to dead-letter them if they were delivered too often.
+/// Extends `write` to put claimed messages of one mailbox into this state, or to dead-letter them if they were delivered too often.
 pub(super) fn release_claimed(
     view: &View,
     write: &mut Write,
     messages: Vec<QueuedMessage>,
-    settings: &MailboxSettings,
     state: State,
     reason: &str,
+    now: Now,
 ) -> Result<()> {
+    let Some(first) = messages.first() else { return Ok(()) };
+    let max_deliveries = settings::effective(view, &first.entry.mailbox)?.max_deliveries;
+    let mut notices = Arrivals::new(view, now, false);
     let mut dead_letters = Vec::new();
     for message in messages {
-        let deliveries = Deliveries::counted(message.entry.deliveries.count);
-        if state == State::Dead || settings.max_deliveries.is_some_and(|max| deliveries.count >= max) {
-            message.change_state(write, State::Dead, Deliveries { reason: reason.into(), ..deliveries });
-            dead_letters.push(message);
-        } else if reason == LOST_CLAIM && settings.max_deliveries.is_some() {
-            message.change_state(write, state, Deliveries { reason: reason.into(), ..deliveries });
-        } else {
+        let deliveries = Deliveries { reason: reason.into(), ..Deliveries::counted(message.entry.deliveries.count) };
+        if state != State::Dead && max_deliveries.is_none_or(|max| deliveries.count < max) {
             message.change_state(write, state, deliveries);
+            continue;
         }
+        message.change_state(write, State::Dead, deliveries);
+        if routing::is_routed(&message) {
+            routing::notify(view, write, &mut notices, &message, Undeliverable::DeadLetter, now.wall_ms)?;
+        }
+        dead_letters.push(message);
     }
     ordering::unblock_successors(view, write, &dead_letters)
 }

@@ -3,6 +3,8 @@
 //! The counts come from the queue lengths that the core maintains. Until the [backfill] is done these miss some
 //! messages, so each mailbox is scanned in full instead. No message can be claimed before then.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use meshstore_api::{
     Result, limits,
@@ -51,7 +53,7 @@ pub(crate) fn backlog(view: &View, mailbox: &str) -> Result<Backlog> {
 }
 
 /// The status of a mailbox, without its counters of discarded messages.
-fn count_by_state(view: &View, mailbox: &str, now: Now) -> Result<MailboxStatus> {
+pub(super) fn count_by_state(view: &View, mailbox: &str, now: Now) -> Result<MailboxStatus> {
     let mut status = MailboxStatus { mailbox: mailbox.into(), ..MailboxStatus::default() };
     let mut oldest = Oldest::default();
     if !backfill::is_done(view)? {
@@ -83,8 +85,8 @@ fn count_by_state(view: &View, mailbox: &str, now: Now) -> Result<MailboxStatus>
             Ok(())
         })?;
     }
-    if status.delayed > 0 {
-        visit(view, INDEX_MESSAGE_DELAYED, entry::due(mailbox, now.log_time_ms), |due| {
+    for ended in entry::ended_delays(mailbox, now).into_iter().filter(|_| lengths.of(INDEX_MESSAGE_DELAYED) > 0) {
+        visit(view, INDEX_MESSAGE_DELAYED, ended, |due| {
             status.delayed -= 1;
             status.ready += 1;
             oldest.add(IndexKey::of(view, &due)?.revision, due);
@@ -139,13 +141,16 @@ fn names(view: &View, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<
 #[derive(Debug)]
 pub struct List {
     pager: Pager,
+    with_discards: bool,
 }
 
-/// Requests a page of the mailboxes whose names have a prefix. Errors: `InvalidArgument`.
-pub fn list(prefix: &str, page: &PageRequest) -> Result<List> {
+/// Requests a page of the mailboxes whose names have a prefix. `with_discards` adds the empty ones that have discarded mail.
+///
+/// Errors: `InvalidArgument`.
+pub fn list(prefix: &str, with_discards: bool, page: &PageRequest) -> Result<List> {
     check_length("prefix", prefix.len(), limits::ID_BYTES)?;
     let range = Range { start: prefix.into(), end: prefix_end(prefix.as_bytes()) };
-    Ok(List { pager: Pager::open(keyspace::QUEUE_LENGTHS, &prefix, range, page)? })
+    Ok(List { pager: Pager::open(keyspace::QUEUE_LENGTHS, &prefix, range, page)?, with_discards })
 }
 
 impl List {
@@ -157,7 +162,11 @@ impl List {
     /// Reads the page of the readable mailboxes. Errors: `InvalidArgument` for a cursor that this store did not issue.
     pub fn read(&self, view: &View, now: Now, is_readable: impl Fn(&str) -> bool) -> Result<Page<MailboxStatus>> {
         let fetch = |start: &[u8], end: Option<&[u8]>, limit| {
-            Ok(names(view, start, end, limit)?.into_iter().map(|name| (name, ())).collect())
+            let mut found = BTreeSet::from_iter(names(view, start, end, limit)?);
+            if self.with_discards {
+                found.extend(discarded::names(view, start, end, limit)?);
+            }
+            Ok(found.into_iter().take(limit).map(|name| (name, ())).collect())
         };
         self.pager.read_filtered(view, fetch, |name, ()| {
             let mailbox = table::text(view, "mailbox", name.clone())?;
@@ -170,7 +179,7 @@ impl List {
 }
 
 /// The names of the readable mailboxes with messages. The search stops once it has more than [`totals`] counts.
-fn readable_names(view: &View, is_readable: impl Fn(&str) -> bool) -> Result<Vec<String>> {
+pub(super) fn readable_names(view: &View, is_readable: impl Fn(&str) -> bool) -> Result<Vec<String>> {
     let mut readable = Vec::new();
     let mut start = Vec::new();
     while readable.len() <= MAX_COUNTED_MAILBOXES {

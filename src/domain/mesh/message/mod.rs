@@ -32,6 +32,7 @@ use crate::{
     Write,
     check::{check_name, stored},
     list::Pager,
+    topology::owners,
 };
 
 pub(super) const TABLE: Table =
@@ -173,7 +174,8 @@ pub(super) fn indexed(view: &View, key: &Key) -> Result<Record> {
 /// Decodes a message from its record.
 pub(super) fn decode(view: &View, key: &Key, record: &Record) -> Result<Stored<Message>> {
     let id = String::from_utf8(key.user_bytes().into()).map_err(|error| record::damaged(view, key, &error))?;
-    let MessageRecord { from, to, timestamp, body, envelope } = MessageRecord::read(view, key, record)?;
+    let MessageRecord { from, to, timestamp, body, mut envelope } = MessageRecord::read(view, key, record)?;
+    envelope.destination = owners::destination_name(view, &to, envelope.destination)?;
     let message = Message { id, from, to, timestamp, envelope, ..Message::default() };
     let message = match body {
         Body::Inline(content) => Message { content, ..message },

@@ -182,7 +182,8 @@ impl MessageRecord {
             && self.envelope.destination == other.envelope.destination
     }
 
-    fn origin(&self) -> &str {
+    /// The sender of the content.
+    pub(in crate::mesh) fn origin(&self) -> &str {
         if self.envelope.origin.is_empty() { &self.from } else { &self.envelope.origin }
     }
 
@@ -200,7 +201,7 @@ impl MessageRecord {
         Ok(Self { from, to, timestamp, body, envelope: envelope.map(Into::into).unwrap_or_default() })
     }
 
-    /// The message as users see it: its receiver is the mailbox that it is in now, after any moves, and a copy has the
+    /// The message as users see it: its receiver is the mailbox that it is in now, and a copy has the
     /// content and envelope of its publication. The body stays `Published` only for a deleted message, which a watcher
     /// may read after its publication is gone.
     pub(in crate::mesh) fn read(view: &View, key: &Key, record: &Record) -> Result<Self> {

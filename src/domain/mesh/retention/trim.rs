@@ -41,7 +41,7 @@ use crate::{
     list::{Range, successor},
     mesh::{
         mailbox::{
-            discarded::{Cause, Discards},
+            discarded::{Discards, Reason},
             settings,
         },
         message::{self, index},
@@ -431,8 +431,9 @@ impl Mailbox {
                 self.unexpired += 1;
                 continue;
             }
+            let reason = Reason::MaxAge(self.retention.max_age_ms.unwrap_or_default());
+            batch.discards.add(&self.view, (&entry.record_key, &record), &self.name, reason)?;
             batch.add(entry.record_key, &record);
-            batch.discards.count(Cause::Expired, &self.name);
             if batch.is_full() {
                 return Ok(false);
             }
@@ -463,8 +464,9 @@ impl Mailbox {
             let is_unchanged = newest.revision() == self.view.revision()
                 || newest.record(&arrival.key)?.is_some_and(|record| record.mod_revision == arrival.revision);
             if is_unchanged {
+                let reason = Reason::MaxMessages(self.retention.max_count.unwrap_or_default());
+                batch.discards.add(&self.view, (&arrival.key, &record), &self.name, reason)?;
                 batch.add(arrival.key, &record);
-                batch.discards.count(Cause::Dropped, &self.name);
             }
             if batch.is_full() || excess == 0 {
                 break;

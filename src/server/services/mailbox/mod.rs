@@ -1,16 +1,17 @@
 //! The `Mailbox` service: messages as work queues.
 
-mod operations;
+pub(super) mod operations;
 mod receive;
 mod request;
-mod routing;
-mod sabotage;
+pub(super) mod routing;
+pub(super) mod sabotage;
 
 use std::{sync::Arc, time::Duration};
 
 use meshstore_api::{
     Error, Result, limits,
     model::{
+        features,
         mail::{Mail, MailReceipt, MailTransaction, SentMessage},
         mailbox::{MailboxActivity, Nack, Receive},
         mesh::PageRequest,
@@ -25,9 +26,10 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 use meshstore_domain::{
-    WriteResult,
+    Write, WriteResult,
     mesh::mailbox::{
-        self, Now, dead_letters,
+        self, Now,
+        dead_letters::{self, Redrive},
         purge::{Purge, Purged},
         request::RequestState,
         routing::Route,
@@ -36,8 +38,9 @@ use meshstore_domain::{
         settle::Claims,
         status,
         topics::subscriptions,
+        trace,
     },
-    presence::engine,
+    topology::owners,
 };
 use meshstore_node::Node;
 use tokio::time::Instant;
@@ -62,12 +65,12 @@ use crate::{
 pub(super) struct Mailbox {
     node: Arc<Node>,
     searches: Searches,
-    meshes: MeshCache,
+    meshes: Arc<MeshCache>,
 }
 
 impl Mailbox {
-    pub(super) fn new(node: Arc<Node>, searches: Searches) -> Self {
-        Self { node, searches, meshes: MeshCache::default() }
+    pub(super) fn new(node: Arc<Node>, searches: Searches, meshes: Arc<MeshCache>) -> Self {
+        Self { node, searches, meshes }
     }
 
     /// Commits the mail of `Send` or `Ack`. Their sessions store the result as [`SentMessage`]s.
@@ -82,6 +85,16 @@ impl Mailbox {
             operations::commit::<SentMessage>(&self.node, &self.meshes, &target, call.caller(attempt)?, request)
                 .await?;
         Ok((result, list::convert(sent)))
+    }
+
+    async fn redrive_as(
+        &self,
+        call: Call,
+        attempt: Option<v1::Attempt>,
+        redrive: Redrive,
+    ) -> RpcResult<v1::RedriveResponse> {
+        let (revision, count) = operations::redrive(&self.node, call.caller(attempt)?, &redrive).await?;
+        Ok(Response::new(v1::RedriveResponse { revision, leader_id: self.node.id(), count }))
     }
 
     /// The activity of the readable mailboxes whose names have a prefix.
@@ -105,11 +118,12 @@ impl Mailbox {
 
 /// The current time, for the expiry of claims and the age of messages.
 pub(crate) fn now(node: &Node) -> Now {
-    Now { log_time_ms: node.log_time_ms(), wall_ms: node.wall_ms() }
+    let is_upgraded = node.has_level(features::DETAILED_QUEUE_ENTRIES).unwrap_or(false);
+    Now { log_time_ms: node.log_time_ms(), wall_ms: node.wall_ms(), is_upgraded }
 }
 
 /// The trace context of a request whose caller is in a span.
-fn trace_of<T>(request: &Request<T>) -> Option<TraceContext> {
+pub(super) fn trace_of<T>(request: &Request<T>) -> Option<TraceContext> {
     let parent = request.head.trace.filter(TraceParent::has_span)?;
     let state = request.head.headers.get(TRACESTATE).and_then(|state| state.to_str().ok()).map(Into::into);
     Some(TraceContext { parent, state })
@@ -118,15 +132,16 @@ fn trace_of<T>(request: &Request<T>) -> Option<TraceContext> {
 impl handlers::Mailbox for Mailbox {
     async fn send(self: Arc<Self>, request: Request<v1::SendRequest>) -> RpcResult<v1::SendResponse> {
         let trace = trace_of(&request);
-        let (call, v1::SendRequest { attempt, messages }) = Call::open(request).await?;
+        let (call, v1::SendRequest { attempt, messages }) = Call::open_addressed(&self.node, request).await?;
         let content = list::try_convert::<_, Mail>("messages", messages)?.into();
-        let request = MailRequest { field: "messages", mailbox: None, mesh: String::new(), trace, content };
+        let request =
+            MailRequest { field: "messages", mailbox: None, mesh: String::new(), trace, content, upload: None };
         let (WriteResult { revision, .. }, sent) = self.commit_plain(call, attempt, request).await?;
         Ok(Response::new(v1::SendResponse { revision, leader_id: self.node.id(), sent }))
     }
 
     async fn receive(self: Arc<Self>, request: Request<v1::ReceiveRequest>) -> RpcResult<v1::ReceiveResponse> {
-        let (call, request) = Call::open(request).await?;
+        let (call, request) = Call::open_addressed(&self.node, request).await?;
         let request = Receive { max_messages: request.max_messages.max(1), ..request.into() };
         let Received { revision, mail, .. } = receive::receive(&self.node, call.caller(None)?, &request, None).await?;
         Ok(Response::new(v1::ReceiveResponse { revision, leader_id: self.node.id(), deliveries: list::convert(mail) }))
@@ -134,18 +149,18 @@ impl handlers::Mailbox for Mailbox {
 
     async fn ack(self: Arc<Self>, request: Request<v1::AckRequest>) -> RpcResult<v1::AckResponse> {
         let trace = trace_of(&request);
-        let (call, mut request) = Call::open(request).await?;
+        let (call, mut request) = Call::open_addressed(&self.node, request).await?;
         let attempt = request.attempt.take();
         let mailbox = Some(std::mem::take(&mut request.mailbox));
         let content = MailTransaction::try_from(request)?;
-        let request = MailRequest { field: "send", mailbox, mesh: String::new(), trace, content };
+        let request = MailRequest { field: "send", mailbox, mesh: String::new(), trace, content, upload: None };
         let (WriteResult { revision, succeeded }, sent) = self.commit_plain(call, attempt, request).await?;
         Ok(Response::new(v1::AckResponse { revision, leader_id: self.node.id(), succeeded, sent }))
     }
 
     async fn commit(self: Arc<Self>, request: Request<v1::CommitMailRequest>) -> RpcResult<v1::CommitMailResponse> {
         let trace = trace_of(&request);
-        let (call, mut request) = Call::open(request).await?;
+        let (call, mut request) = Call::open_addressed(&self.node, request).await?;
         if call.is_in_transaction() && !request.claims.is_empty() {
             let rule =
                 "must be empty in an open transaction; acknowledge with a call of its own, which can have changes";
@@ -154,7 +169,14 @@ impl handlers::Mailbox for Mailbox {
         let attempt = request.attempt.take();
         let mailbox = (!request.claims.is_empty()).then(|| std::mem::take(&mut request.mailbox));
         let mesh = std::mem::take(&mut request.mesh);
-        let request = MailRequest { field: "mail", mailbox, mesh, trace, content: MailTransaction::try_from(request)? };
+        let request = MailRequest {
+            field: "mail",
+            mailbox,
+            mesh,
+            trace,
+            content: MailTransaction::try_from(request)?,
+            upload: None,
+        };
         let target = call.enter(self.node.as_ref()).await?;
         let committing =
             operations::commit::<MailReceipt>(&self.node, &self.meshes, &target, call.caller(attempt)?, request);
@@ -165,7 +187,7 @@ impl handlers::Mailbox for Mailbox {
 
     async fn consume(self: Arc<Self>, request: Request<v1::ConsumeRequest>) -> RpcResult<v1::ConsumeResponse> {
         let (call, v1::ConsumeRequest { mailbox, acknowledge, max_messages, wait_ms, claim_ms, lease, request_id }) =
-            Call::open(request).await?;
+            Call::open_addressed(&self.node, request).await?;
         let claims = Claims::new(mailbox.clone(), list::convert(acknowledge))?;
         let request = Receive { mailbox, max_messages, wait_ms, claim_ms, lease, request_id };
         let to_acknowledge = Some(&claims).filter(|claims| claims.count() > 0);
@@ -176,20 +198,18 @@ impl handlers::Mailbox for Mailbox {
     }
 
     async fn release(self: Arc<Self>, request: Request<v1::ReleaseClaimsRequest>) -> RpcResult<v1::WriteResponse> {
-        let (call, v1::ReleaseClaimsRequest { mailbox, claims, request_id }) = Call::open(request).await?;
+        let (call, v1::ReleaseClaimsRequest { mailbox, claims, request_id }) =
+            Call::open_addressed(&self.node, request).await?;
         let claims = Claims::new(mailbox, list::convert(claims))?;
         Ok(write_response(&self.node, receive::release(&self.node, call.caller(None)?, &claims, request_id).await?))
     }
 
     async fn route(self: Arc<Self>, request: Request<v1::RouteMailRequest>) -> RpcResult<v1::RouteMailResponse> {
-        let (call, v1::RouteMailRequest { mailbox, claims, include_ready }) = Call::open(request).await?;
+        let (call, v1::RouteMailRequest { mailbox, claims, include_ready }) =
+            Call::open_addressed(&self.node, request).await?;
         let route = Route { claims: Claims::new(mailbox, list::convert(claims))?, include_ready };
-        let done = routing::route(&self.node, &self.meshes, call.caller(None)?, &route).await?;
-        Ok(Response::new(v1::RouteMailResponse {
-            revision: done.revision,
-            leader_id: self.node.id(),
-            routed: done.found == Some(true),
-        }))
+        let (revision, routed) = routing::route(&self.node, &self.meshes, call.caller(None)?, &route).await?;
+        Ok(Response::new(v1::RouteMailResponse { revision, leader_id: self.node.id(), routed }))
     }
 
     async fn request(
@@ -199,13 +219,13 @@ impl handlers::Mailbox for Mailbox {
         use v1::request_reply_response::State;
         let trace = trace_of(&request);
         let (call, v1::RequestReplyRequest { request_id, from, to, service, mesh, content, timeout_ms }) =
-            Call::open(request).await?;
+            Call::open_addressed(&self.node, request).await?;
         let Self { node, meshes, .. } = self.as_ref();
         let mut mail = Mail::new(&from, &to, content);
         mail.service = service;
         let context = SendContext { call_id: 0, wall_ms: node.wall_ms(), mesh: mesh.clone(), trace };
         let request = mailbox::request::Request::new(&request_id, mail, timeout_ms, context)?;
-        let mailbox = engine::mailbox_of(&node.local_view()?, &mesh, &from, &to)?;
+        let mailbox = owners::receiver(&node.local_view()?, &mut Write::default(), &mesh, &from, &to)?;
         let destination = if mailbox.is_empty() { Destination::Service } else { Destination::Mailbox(mailbox) };
         let expires_at = Instant::now() + Duration::from_millis(timeout_ms);
         let request_call = RequestCall { node, meshes, request: &request, destination, expires_at };
@@ -227,21 +247,22 @@ impl handlers::Mailbox for Mailbox {
 
     async fn purge(self: Arc<Self>, request: Request<v1::PurgeMailboxRequest>) -> RpcResult<v1::PurgeMailboxResponse> {
         let (call, v1::PurgeMailboxRequest { attempt, mailbox, until_revision, dead_letters_only }) =
-            Call::open(request).await?;
-        let purge = Purge { mailbox, until_revision, dead_letters_only };
+            Call::open_addressed(&self.node, request).await?;
+        let purge = Purge { mailbox, until_revision, dead_letters_only, principal: call.principal.clone() };
         let (revision, Purged { count, until_revision }) =
             operations::purge(&self.node, call.caller(attempt)?, &purge).await?;
         Ok(Response::new(v1::PurgeMailboxResponse { revision, leader_id: self.node.id(), count, until_revision }))
     }
 
     async fn subscribe(self: Arc<Self>, request: Request<v1::SubscribeRequest>) -> RpcResult<v1::WriteResponse> {
-        let (call, v1::SubscribeRequest { attempt, subscription }) = Call::open(request).await?;
+        let (call, v1::SubscribeRequest { attempt, subscription }) = Call::open_addressed(&self.node, request).await?;
         let subscription = required("subscription", subscription)?.into();
         Ok(write_response(&self.node, operations::subscribe(&self.node, call.caller(attempt)?, &subscription).await?))
     }
 
     async fn unsubscribe(self: Arc<Self>, request: Request<v1::UnsubscribeRequest>) -> RpcResult<v1::WriteResponse> {
-        let (call, v1::UnsubscribeRequest { attempt, mailbox, subject }) = Call::open(request).await?;
+        let (call, v1::UnsubscribeRequest { attempt, mailbox, subject }) =
+            Call::open_addressed(&self.node, request).await?;
         call.write(&self.node, attempt, subscriptions::unsubscribe(&mailbox, &subject)?).await
     }
 
@@ -249,7 +270,8 @@ impl handlers::Mailbox for Mailbox {
         self: Arc<Self>,
         request: Request<v1::ListSubscriptionsRequest>,
     ) -> RpcResult<v1::ListSubscriptionsResponse> {
-        let (mut call, v1::ListSubscriptionsRequest { read, mailbox, page }) = Call::open(request).await?;
+        let (mut call, v1::ListSubscriptionsRequest { read, mailbox, page }) =
+            Call::open_addressed(&self.node, request).await?;
         let is_readable = call.readable_mailboxes(&mailbox).await?;
         let page = PageRequest::from(page);
         let list = subscriptions::list(&mailbox, &page)?;
@@ -261,14 +283,15 @@ impl handlers::Mailbox for Mailbox {
 
     async fn nack(self: Arc<Self>, request: Request<v1::NackRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::NackRequest { attempt, mailbox, claims, delay_ms, dead_letter, reason }) =
-            Call::open(request).await?;
+            Call::open_addressed(&self.node, request).await?;
         let claims = Claims::new(mailbox, list::convert(claims))?;
         let nack = Nack { delay_ms, dead_letter, reason };
         Ok(write_response(&self.node, operations::nack(&self.node, call.caller(attempt)?, &claims, &nack).await?))
     }
 
     async fn extend(self: Arc<Self>, request: Request<v1::ExtendRequest>) -> RpcResult<v1::WriteResponse> {
-        let (call, v1::ExtendRequest { attempt, mailbox, claims, claim_ms }) = Call::open(request).await?;
+        let (call, v1::ExtendRequest { attempt, mailbox, claims, claim_ms }) =
+            Call::open_addressed(&self.node, request).await?;
         let claims = Claims::new(mailbox, list::convert(claims))?;
         Ok(write_response(&self.node, operations::extend(&self.node, call.caller(attempt)?, &claims, claim_ms).await?))
     }
@@ -277,21 +300,36 @@ impl handlers::Mailbox for Mailbox {
         self: Arc<Self>,
         request: Request<v1::ListDeadLettersRequest>,
     ) -> RpcResult<v1::ListDeadLettersResponse> {
-        let (call, v1::ListDeadLettersRequest { read, mailbox, page }) = Call::open(request).await?;
+        let (call, v1::ListDeadLettersRequest { read, mailbox, page }) =
+            Call::open_addressed(&self.node, request).await?;
         let page = PageRequest::from(page);
         let list = dead_letters::list(mailbox, &page)?;
         call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
     async fn redrive(self: Arc<Self>, request: Request<v1::RedriveRequest>) -> RpcResult<v1::RedriveResponse> {
-        let (call, v1::RedriveRequest { attempt, mailbox, ids }) = Call::open(request).await?;
-        let (revision, count) = operations::redrive(&self.node, call.caller(attempt)?, &mailbox, &ids).await?;
-        Ok(Response::new(v1::RedriveResponse { revision, leader_id: self.node.id(), count }))
+        let (call, v1::RedriveRequest { attempt, mailbox, ids }) = Call::open_addressed(&self.node, request).await?;
+        self.redrive_as(call, attempt, Redrive { mailbox, ids, to: None }).await
+    }
+
+    async fn redrive_to(self: Arc<Self>, request: Request<v1::RedriveToRequest>) -> RpcResult<v1::RedriveResponse> {
+        let (call, v1::RedriveToRequest { attempt, mailbox, ids, to }) =
+            Call::open_addressed(&self.node, request).await?;
+        self.redrive_as(call, attempt, Redrive { mailbox, ids, to: Some(to) }).await
+    }
+
+    async fn trace(self: Arc<Self>, request: Request<v1::TraceMessageRequest>) -> RpcResult<v1::TraceMessageResponse> {
+        let (mut call, v1::TraceMessageRequest { read, id }) = Call::open(request).await?;
+        let is_readable = call.readable_mailboxes("").await?;
+        let node = Arc::clone(&self.node);
+        let find = move |view: &View| trace::trace(view, &id, now(&node), &is_readable);
+        let (header, found) = call.scan(&self.node, &self.searches, read, find).await?;
+        Ok(Response::new(ReadResponse::with_header(header, found)))
     }
 
     async fn configure(self: Arc<Self>, request: Request<v1::ConfigureMailboxRequest>) -> RpcResult<v1::WriteResponse> {
         let (call, v1::ConfigureMailboxRequest { attempt, mailbox, settings, update_mask }) =
-            Call::open(request).await?;
+            Call::open_addressed(&self.node, request).await?;
         let settings = required("settings", settings)?.try_into()?;
         let mask = UpdateMask(update_mask);
         let revision = operations::configure(&self.node, call.caller(attempt)?, &mailbox, &settings, &mask).await?;
@@ -299,7 +337,7 @@ impl handlers::Mailbox for Mailbox {
     }
 
     async fn show(self: Arc<Self>, request: Request<v1::ShowMailboxRequest>) -> RpcResult<v1::ShowMailboxResponse> {
-        let (call, v1::ShowMailboxRequest { read, mailbox }) = Call::open(request).await?;
+        let (call, v1::ShowMailboxRequest { read, mailbox }) = Call::open_addressed(&self.node, request).await?;
         let node = Arc::clone(&self.node);
         let show = move |view: &View| {
             let settings = settings::shown(view, &mailbox)?;
@@ -310,10 +348,10 @@ impl handlers::Mailbox for Mailbox {
     }
 
     async fn list(self: Arc<Self>, request: Request<v1::ListMailboxesRequest>) -> RpcResult<v1::ListMailboxesResponse> {
-        let (mut call, v1::ListMailboxesRequest { read, prefix, page }) = Call::open(request).await?;
+        let (mut call, v1::ListMailboxesRequest { read, prefix, page, with_discards }) = Call::open(request).await?;
         let is_readable = call.readable_mailboxes(&prefix).await?;
         let page = PageRequest::from(page);
-        let list = status::list(&prefix, &page)?;
+        let list = status::list(&prefix, with_discards, &page)?;
         let revision = list.revision();
         let node = Arc::clone(&self.node);
         let read_page = move |view: &View| list.read(view, now(&node), &is_readable);

@@ -9,14 +9,17 @@ use meshstore_api::{
         OperationResult, Outcome,
         mail::{MailReceipt, MailTransaction, Subscription},
         mailbox::{MailboxSettings, Nack},
+        mesh::LargeContent,
         update_mask::UpdateMask,
     },
 };
 use meshstore_core::View;
 use meshstore_domain::{
     Write, WriteResult,
+    mesh::large::{self, UploadId},
     mesh::mailbox::{
-        backfill, check_mailbox, dead_letters,
+        self, check_mailbox,
+        dead_letters::Redrive,
         purge::{self, Purge, Purged},
         send::{self, Outbox, SendContext, TraceContext},
         settings,
@@ -29,7 +32,7 @@ use meshstore_platform::sabotage::Bug;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::{Instant, sleep};
 
-use super::{routing::MeshCache, sabotage};
+use super::{now, routing::MeshCache, sabotage};
 use crate::execution::{
     Caller, Decision, DependsOn, Done, change,
     permissions::{Grantee, Permit},
@@ -37,20 +40,20 @@ use crate::execution::{
     transactions::Target,
 };
 
-/// How often a call looks whether the backfill is done.
-const BACKFILL_POLL: Duration = Duration::from_millis(20);
+/// How often a call looks whether the migrations are done.
+const MIGRATION_POLL: Duration = Duration::from_millis(20);
 
 /// Waits until every message is in its queue. Only the first leader after an upgrade may still be working on that.
 ///
 /// Errors: `Unavailable` if it is not done by the deadline, or this node does not lead.
 pub(super) async fn wait_for_queues(node: &Node, deadline: Instant) -> Result<()> {
-    while !backfill::is_done(&node.local_view()?)? {
+    while !mailbox::is_migrated(&node.local_view()?)? {
         node.check_leads()?;
-        if Instant::now() + BACKFILL_POLL >= deadline {
+        if Instant::now() + MIGRATION_POLL >= deadline {
             let reason = "the stored messages are being put into their queues, which happens once; try again";
             return Err(Error::unavailable(Cause::Other, reason));
         }
-        sleep(BACKFILL_POLL).await;
+        sleep(MIGRATION_POLL).await;
     }
     Ok(())
 }
@@ -72,14 +75,16 @@ pub(super) async fn change_guarded<T>(
 }
 
 /// Mail to be committed, and where it goes.
-pub(super) struct MailRequest {
+pub(in crate::services) struct MailRequest {
     /// The name of the request's field with the mail, for errors.
-    pub(super) field: &'static str,
+    pub(in crate::services) field: &'static str,
     /// The mailbox of the claims; `None` for a call that has none.
-    pub(super) mailbox: Option<String>,
-    pub(super) mesh: String,
-    pub(super) trace: Option<TraceContext>,
-    pub(super) content: MailTransaction,
+    pub(in crate::services) mailbox: Option<String>,
+    pub(in crate::services) mesh: String,
+    pub(in crate::services) trace: Option<TraceContext>,
+    pub(in crate::services) content: MailTransaction,
+    /// The content of the only message, if that was uploaded in chunks.
+    pub(in crate::services) upload: Option<(UploadId, LargeContent)>,
 }
 
 /// Acknowledges claims, sends mail and applies changes in one transaction. Returns a receipt for each message, as the
@@ -87,30 +92,34 @@ pub(super) struct MailRequest {
 ///
 /// Errors: `InvalidArgument`; `NotFound` if a claim is lost; `ResourceExhausted` if a mailbox is full; `AlreadyExists`; those of a
 /// write.
-pub(super) async fn commit<R>(
+pub(in crate::services) async fn commit<R>(
     node: &Node,
     meshes: &MeshCache,
     target: &Target<'_, Node>,
     caller: Caller,
-    request: MailRequest,
+    mut request: MailRequest,
 ) -> Result<(WriteResult, Vec<R>)>
 where
     R: From<MailReceipt> + Serialize + DeserializeOwned,
 {
-    let MailRequest { field, mailbox, mesh, trace, content } = request;
+    sabotage::damage_request(&mut request);
+    let MailRequest { field, mailbox, mesh, trace, content, upload } = request;
     let claims = mailbox.map(|mailbox| Claims::new(mailbox, content.claims)).transpose()?;
     let (wall_ms, random) = node.id_parts();
     let context = SendContext { call_id: send::call_id(caller.attempt, random), wall_ms, mesh, trace };
     let outbox = Outbox::new(field, content.mail, context)?;
-    let changes = settle::changes(content.transaction)?;
+    let (outbox, changes) = match upload {
+        Some((upload, content)) => (outbox.with_upload(upload, content), large::close(upload, content)),
+        None => (outbox, settle::changes(content.transaction)?),
+    };
     wait_for_queues(node, caller.deadline).await?;
     let is_retry = caller.is_retry();
     let decide = |view: &View| {
-        let now_ms = node.log_time_ms();
+        let now = now(node);
         let outbox = outbox.with_receivers(|lookup| meshes.resolve(node, view, lookup))?;
-        let (write, receipts) = match settle::commit(view, claims.as_ref(), &outbox, &changes, now_ms) {
+        let (write, receipts) = match settle::commit(view, claims.as_ref(), &outbox, &changes, now) {
             Err(Error::NotFound { .. }) if Bug::ClaimNotChecked.is_on() => {
-                settle::commit(view, None, &outbox, &Write::default(), now_ms)?
+                settle::commit(view, None, &outbox, &Write::default(), now)?
             }
             decided => decided?,
         };
@@ -171,8 +180,7 @@ pub(super) async fn subscribe(node: &Node, caller: Caller, subscription: &Subscr
 /// Negatively acknowledges claimed messages. Returns the revision. Errors: `InvalidArgument`; `NotFound` if a claim is
 /// lost; those of a write.
 pub(super) async fn nack(node: &Node, caller: Caller, claims: &Claims, nack: &Nack) -> Result<u64> {
-    let done =
-        change_guarded(node, caller, |view| Ok((settle::nack(view, claims, nack, node.log_time_ms())?, ()))).await?;
+    let done = change_guarded(node, caller, |view| Ok((settle::nack(view, claims, nack, now(node))?, ()))).await?;
     // A change of state emits no event, so apply wakes no consumer.
     node.watches().queues().wake_one(claims.mailbox().as_bytes());
     Ok(done.revision)
@@ -184,13 +192,13 @@ pub(super) async fn extend(node: &Node, caller: Caller, claims: &Claims, claim_m
     Ok(change_guarded(node, caller, decide).await?.revision)
 }
 
-/// Moves dead letters back into their queue. Returns the revision, and their number. Errors: `InvalidArgument`;
+/// Moves dead letters back into a queue. Returns the revision, and their number. Errors: `InvalidArgument`;
 /// `NotFound`; those of a write.
-pub(super) async fn redrive(node: &Node, caller: Caller, mailbox: &str, ids: &[String]) -> Result<(u64, u64)> {
-    check_mailbox(mailbox)?;
-    let decide = |view: &View| Ok(unless_empty(dead_letters::redrive(view, mailbox, ids)?, ()));
+pub(super) async fn redrive(node: &Node, caller: Caller, request: &Redrive) -> Result<(u64, u64)> {
+    check_mailbox(&request.mailbox)?;
+    let decide = |view: &View| Ok(unless_empty(request.decide(view, now(node))?, ()));
     let done = change_with_result(node, caller, DependsOn::Guards, Keep::FoundAndOperations, decide).await?;
-    node.watches().queues().wake_one(mailbox.as_bytes());
+    node.watches().queues().wake_one(request.mailbox.as_bytes());
     // Counted in the outcome, which may be that of an earlier attempt.
     let count = match done.outcome {
         Some(Outcome::Applied { results, .. }) => results.len(),
@@ -235,7 +243,8 @@ mod tests {
             let subject = format!("news.{sequence}");
             let attempt = Some(Attempt { session, sequence, answered_below: 0, attempt: 2, request: None });
             let content = MailTransaction::from(vec![Mail::publication("ada", subject.clone(), "hello")]);
-            let request = MailRequest { field: "mail", mailbox: None, mesh: String::new(), trace: None, content };
+            let request =
+                MailRequest { field: "mail", mailbox: None, mesh: String::new(), trace: None, content, upload: None };
             let subscription = Subscription::new("reader", &subject);
             let target = Target::Store(node);
             let (subscribed, published) = tokio::join!(

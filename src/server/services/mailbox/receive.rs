@@ -15,7 +15,7 @@ use std::{
 use meshstore_api::{
     Result, limits,
     model::{
-        Key,
+        Key, Principal,
         mailbox::{ClaimedMessage, Receive},
         transaction::Transaction,
     },
@@ -25,7 +25,6 @@ use meshstore_core::View;
 use meshstore_domain::{
     Write,
     mesh::mailbox::{
-        moves,
         receive::{self, ClaimSurvey, Claimed, Claiming, Selection},
         settle::{self, Acknowledged, Claimant, Claims},
     },
@@ -73,7 +72,10 @@ pub(super) async fn receive(
     let until = wait_deadline_within(caller.deadline, wait);
     wait_for_queues(node, caller.deadline).await?;
     let queue = node.watches().queues().open(request.mailbox.as_bytes());
-    let consumer = Consumer::new(node, &queue, request, caller.permit.as_ref());
+    let mut consumer = Consumer::new(node, &queue, request, caller.permit.as_ref());
+    if caller.principal.parse() != Ok(Principal::Anonymous) {
+        consumer.principal = &caller.principal;
+    }
     let mut received = Received::default();
     let mut may_requeue = true;
     loop {
@@ -156,6 +158,8 @@ struct Consumer<'a> {
     request: &'a Receive,
     /// `None` if the caller may do everything.
     permit: Option<&'a Permit>,
+    /// Empty if the caller is not authenticated.
+    principal: &'a str,
     /// The token of all its claims.
     token: u64,
     /// Set from the decision to claim until the outcome is known.
@@ -175,7 +179,7 @@ struct Plan<'a> {
 enum Step<'a> {
     /// Requeues messages whose claim has ended.
     Requeue { _reservation: Reservation<'a> },
-    /// Unblocks the queue: blocks messages, deletes expired ones, or moves the mail of a renamed node.
+    /// Unblocks the queue: blocks messages, and deletes expired ones.
     CleanUp { _reservation: Option<Reservation<'a>> },
     /// Delivers these messages. Messages that an earlier attempt has claimed need no reservation.
     Deliver { mail: Vec<ClaimedMessage>, _reservation: Option<Reservation<'a>> },
@@ -192,7 +196,7 @@ impl<'a> Consumer<'a> {
     fn new(node: &'a Arc<Node>, queue: &'a Arc<Queue>, request: &'a Receive, permit: Option<&'a Permit>) -> Self {
         queue.consumers().activity().calls += 1;
         let token = receive::generate_token(node.id_parts().1);
-        Self { node, queue, request, permit, token, claim_in_flight: Mutex::default() }
+        Self { node, queue, request, permit, principal: "", token, claim_in_flight: Mutex::default() }
     }
 
     /// Decides on the next transaction, and reserves its messages.
@@ -221,11 +225,6 @@ impl<'a> Consumer<'a> {
         if *request_id != 0 && consumers.claiming.contains(request_id) {
             return Ok((Write::default(), Step::AwaitEarlierAttempt));
         }
-        if moves::concern(view, mailbox)? {
-            // A move may change the acknowledged messages, too, so it waits for the next transaction.
-            let write = moves::step(view)?.filter(|_| acknowledged.keys.is_empty()).unwrap_or_default();
-            return Ok((write, Step::CleanUp { _reservation: None }));
-        }
         let survey = if may_requeue { self.survey_if_due(view, &mut consumers)? } else { ClaimSurvey::default() };
         if *request_id != 0 && consumers.request_ids.contains(request_id) {
             let mail = receive::resume(view, request, now.log_time_ms)?;
@@ -238,8 +237,7 @@ impl<'a> Consumer<'a> {
             }
         }
         if may_requeue {
-            let Selection { write, keys } =
-                receive::requeue(view, mailbox, now.log_time_ms, survey, &consumers.reserved)?;
+            let Selection { write, keys } = receive::requeue(view, mailbox, now, survey, &consumers.reserved)?;
             if keys.iter().any(|key| acknowledged.keys.contains(key)) {
                 // The claim expired just after its acknowledgement was planned.
                 return Ok((Write::default(), Step::CleanUp { _reservation: None }));
@@ -252,6 +250,7 @@ impl<'a> Consumer<'a> {
             request,
             now,
             token,
+            consumer: self.principal,
             reserved: &consumers.reserved,
             acknowledged: &acknowledged.keys,
             delayed_first: consumers.is_turn_of_delayed(),
@@ -291,6 +290,10 @@ impl<'a> Consumer<'a> {
         let activity = consumers.activity();
         activity.deliveries.add(mail.len());
         activity.redeliveries.add(mail.iter().filter(|mail| mail.delivery_count > 1).count());
+        let wall_ms = self.node.wall_ms();
+        let first_deliveries = mail.iter().filter(|mail| mail.delivery_count == 1);
+        activity.waited_ms +=
+            first_deliveries.map(|mail| wall_ms.saturating_sub(mail.stored.updated_at_ms)).sum::<u64>();
     }
 
     /// Scans all claims of the mailbox, unless that was done recently and none of their leases has ended since.
@@ -327,9 +330,8 @@ impl<'a> Consumer<'a> {
     /// When to check again if no message arrives.
     fn next_check(&self, view: &View) -> Result<Instant> {
         // Overdue messages are being requeued by another call, which then wakes this one.
-        let due_in =
-            |due_ms: u64| Duration::from_millis(due_ms.saturating_sub(self.node.log_time_ms())).max(BUSY_INTERVAL);
-        let pause = receive::next_due_ms(view, &self.request.mailbox)?.map_or(CHECK_INTERVAL, due_in);
+        let due_in_ms = receive::next_due_in_ms(view, &self.request.mailbox, now(self.node))?;
+        let pause = due_in_ms.map_or(CHECK_INTERVAL, |ms| Duration::from_millis(ms).max(BUSY_INTERVAL));
         Ok(Instant::now() + pause.min(CHECK_INTERVAL))
     }
 }

@@ -5,18 +5,21 @@ use std::sync::{Arc, Mutex, PoisonError};
 use meshstore_api::{Error, Result, model::millis};
 use meshstore_core::View;
 use meshstore_domain::{
-    mesh::mailbox::{routing::Route, send::ServiceLookup},
+    mesh::mailbox::{self, routing::Route, send::ServiceLookup},
     presence::meshes::{self, Meshes},
 };
 use meshstore_node::Node;
 use tokio::time::Instant;
 
-use super::{now, operations::change_guarded};
+use super::{
+    now,
+    operations::{change_guarded, wait_for_queues},
+};
 use crate::execution::{Caller, Done, blocking};
 
 /// The meshes as they were last read.
 #[derive(Default)]
-pub(super) struct MeshCache {
+pub(in crate::services) struct MeshCache {
     cached: Mutex<Option<Cached>>,
     /// Held while they are read, so that concurrent calls share that work.
     reading: Mutex<()>,
@@ -70,12 +73,18 @@ impl MeshCache {
     }
 }
 
-/// Routes messages, and returns whether there were any. Errors: `InvalidArgument`; `NotFound` for the node; those of a write.
-pub(super) async fn route(node: &Node, cache: &MeshCache, caller: Caller, request: &Route) -> Result<Done<bool>> {
+/// Routes messages. Returns the revision, and whether there were any. Errors: `InvalidArgument`; `NotFound` for the node; those of a
+/// write.
+pub(super) async fn route(node: &Node, cache: &MeshCache, caller: Caller, request: &Route) -> Result<(u64, bool)> {
+    wait_for_queues(node, caller.deadline).await?;
     let decide = |view: &View| {
         let write = meshes::route(view, request, now(node), || cache.recent(node))?;
-        let has_routed = !write.transaction.then.is_empty();
-        Ok((write, has_routed))
+        let found = (!write.transaction.then.is_empty(), mailbox::readied(&write));
+        Ok((write, found))
     };
-    change_guarded(node, caller, decide).await
+    let Done { revision, found, .. } = change_guarded(node, caller, decide).await?;
+    let (has_routed, readied) = found.unwrap_or_default();
+    // A message that has arrived unblocks the next one with its ordering key, in the mailbox where it began.
+    readied.iter().for_each(|mailbox| node.watches().queues().wake_one(mailbox.as_bytes()));
+    Ok((revision, has_routed))
 }

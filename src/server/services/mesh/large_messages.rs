@@ -19,7 +19,8 @@ use meshstore_api::{
     model::{
         ReadMode,
         document::Permission,
-        mesh::{Chunk, UploadHeader},
+        mail::{Mail, MailReceipt},
+        mesh::{Chunk, LargeContent, Message, UploadHeader},
     },
     proto::{
         ReadResponse,
@@ -37,6 +38,7 @@ use meshstore_domain::{
         large::{
             Assembled, Assembly, Content, UploadId, {self},
         },
+        mailbox::send::TraceContext,
         message,
     },
 };
@@ -49,11 +51,17 @@ use tokio::{
 use tonic::{Response, Status, Streaming};
 
 use crate::{
-    execution::{self, Caller},
+    execution::{self, Caller, transactions::Target},
     middleware::{
-        call::{Call, exact_revision},
+        addresses,
+        call::{Call, exact_revision, write_response},
         request::Request,
         required_permissions,
+    },
+    services::mailbox::{
+        operations::{self, MailRequest},
+        routing::MeshCache,
+        trace_of,
     },
 };
 
@@ -73,12 +81,13 @@ pub(super) type Frames = BoxStream<'static, Result<ReadLargeMessageResponse, Sta
 #[derive(Clone)]
 pub(super) struct Uploads {
     node: Arc<Node>,
+    meshes: Arc<MeshCache>,
     permits: Arc<Semaphore>,
 }
 
 impl Uploads {
-    pub(super) fn new(node: Arc<Node>) -> Self {
-        Self { node, permits: Arc::new(Semaphore::new(limits::UPLOADS)) }
+    pub(super) fn new(node: Arc<Node>, meshes: Arc<MeshCache>) -> Self {
+        Self { node, meshes, permits: Arc::new(Semaphore::new(limits::UPLOADS)) }
     }
 
     /// Stores a message from a stream.
@@ -86,6 +95,7 @@ impl Uploads {
         &self,
         request: Request<Streaming<StoreLargeMessageRequest>>,
     ) -> Result<Response<v1::WriteResponse>, Status> {
+        let trace = trace_of(&request);
         let (mut call, frames) = Call::open(request).await?;
         // Refuses callers without any permission for messages before it waits for a frame.
         drop(call.require_message(Permission::Write).await?);
@@ -93,12 +103,26 @@ impl Uploads {
         let Some(Frame::Header(mut header)) = frames.next().await? else {
             return Err(Error::invalid("header", "", "must be the first frame of the stream").into());
         };
+        let attempt = header.attempt.take();
+        call.request_hash = required_permissions::request_hash("StoreLargeMessageRequest", &header);
+        let mut sending = header.mail.take();
+        let names = match &mut sending {
+            Some(v1::LargeMail { message, .. }) => {
+                header.message = message.take();
+                header.message.iter_mut().flat_map(addresses::sent).collect()
+            }
+            None => header.message.iter_mut().flat_map(addresses::stored).collect(),
+        };
+        addresses::resolve(&self.node, names, true, call.deadline).await?;
         for rule in required_permissions::message_rules(header.message.as_ref()) {
             call.require(rule).await?;
         }
-        let attempt = header.attempt.take();
-        call.request_hash = required_permissions::request_hash("StoreLargeMessageRequest", &header);
-        let mut assembly = Assembly::begin(UploadHeader::try_from(header)?)?;
+        let mut announced = UploadHeader::try_from(header)?;
+        if let Some(sending) = sending.as_ref().filter(|_| announced.message.to.is_empty()) {
+            // The instance is chosen once the content has arrived.
+            announced.message.to.clone_from(&sending.service);
+        }
+        let mut assembly = Assembly::begin(announced)?;
         let _permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|error| match error {
             TryAcquireError::NoPermits => Error::ResourceExhausted {
                 cause: Cause::Overloaded,
@@ -112,7 +136,10 @@ impl Uploads {
                 assembly.take(chunk)?;
             }
             return match assembly.end()? {
-                Assembled::Whole(message) => call.write(&self.node, attempt, message::store(message)?).await,
+                Assembled::Whole(message) => match sending {
+                    Some(sending) => self.send(call.caller(attempt)?, message, sending, trace, None).await,
+                    None => call.write(&self.node, attempt, message::store(message)?).await,
+                },
                 Assembled::Upload(..) => Err(Error::Unexpected("a small message that became an upload".into()).into()),
             };
         }
@@ -129,11 +156,33 @@ impl Uploads {
             chunk_result(in_flight.join_next().await)?;
         }
         match assembly.end()? {
-            Assembled::Upload(message, content) => {
-                call.write(&self.node, attempt, large::finish(upload.0.id, message, content)?).await
-            }
+            Assembled::Upload(message, content) => match sending {
+                Some(sending) => {
+                    self.send(call.caller(attempt)?, message, sending, trace, Some((upload.0.id, content))).await
+                }
+                None => call.write(&self.node, attempt, large::finish(upload.0.id, message, content)?).await,
+            },
             Assembled::Whole(_) => Err(Error::Unexpected("a large message that became a small one".into()).into()),
         }
+    }
+
+    /// Sends a message whose content has arrived.
+    async fn send(
+        &self,
+        caller: Caller,
+        mut message: Message,
+        v1::LargeMail { delay_ms, ttl_ms, service, mesh, .. }: v1::LargeMail,
+        trace: Option<TraceContext>,
+        upload: Option<(UploadId, LargeContent)>,
+    ) -> Result<Response<v1::WriteResponse>, Status> {
+        if message.to == service {
+            message.to.clear();
+        }
+        let content = vec![Mail { delay_ms, ttl_ms, service, ..message.into() }].into();
+        let request = MailRequest { field: "header.mail", mailbox: None, mesh, trace, content, upload };
+        let target = Target::Store(self.node.as_ref());
+        let (result, _) = operations::commit::<MailReceipt>(&self.node, &self.meshes, &target, caller, request).await?;
+        Ok(write_response(&self.node, result.revision))
     }
 }
 

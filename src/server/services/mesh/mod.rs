@@ -21,8 +21,9 @@ use meshstore_node::Node;
 use tonic::{Response, Streaming};
 
 use self::large_messages::{Frames, Uploads};
-use super::handlers::{
-    RpcResult, {self},
+use super::{
+    handlers::{self, RpcResult},
+    mailbox::routing::MeshCache,
 };
 use crate::{
     execution::{self, Decision, DependsOn},
@@ -36,14 +37,14 @@ pub(super) struct Mesh {
 }
 
 impl Mesh {
-    pub(super) fn new(node: Arc<Node>) -> Self {
-        Self { uploads: Uploads::new(Arc::clone(&node)), node }
+    pub(super) fn new(node: Arc<Node>, meshes: Arc<MeshCache>) -> Self {
+        Self { uploads: Uploads::new(Arc::clone(&node), meshes), node }
     }
 }
 
 impl handlers::Mesh for Mesh {
     async fn store_message(self: Arc<Self>, request: Request<v1::StoreMessageRequest>) -> RpcResult<v1::WriteResponse> {
-        let (call, v1::StoreMessageRequest { attempt, message }) = Call::open(request).await?;
+        let (call, v1::StoreMessageRequest { attempt, message }) = Call::open_addressed(&self.node, request).await?;
         let message = required("message", message)?;
         call.write(&self.node, attempt, message::store(message.into())?).await
     }
@@ -72,7 +73,7 @@ impl handlers::Mesh for Mesh {
         self: Arc<Self>,
         request: Request<v1::ListMessagesRequest>,
     ) -> RpcResult<v1::ListMessagesResponse> {
-        let (call, request) = Call::open(request).await?;
+        let (call, request) = Call::open_addressed(&self.node, request).await?;
         let filter = MessageFilter::from(&request);
         let page = PageRequest::from(request.page);
         let list = message::list(&filter, &page)?;
@@ -90,7 +91,8 @@ impl handlers::Mesh for Mesh {
     }
 
     async fn set_retention(self: Arc<Self>, request: Request<v1::SetRetentionRequest>) -> RpcResult<v1::WriteResponse> {
-        let (call, v1::SetRetentionRequest { attempt, mailbox, retention, update_mask }) = Call::open(request).await?;
+        let (call, v1::SetRetentionRequest { attempt, mailbox, retention, update_mask }) =
+            Call::open_addressed(&self.node, request).await?;
         let rule = required("retention", retention)?.into();
         let mask = UpdateMask(update_mask);
         call.change(&self.node, attempt, |view| retention::edit(view, &mailbox, rule, &mask)).await
@@ -100,7 +102,7 @@ impl handlers::Mesh for Mesh {
         self: Arc<Self>,
         request: Request<v1::GetRetentionRequest>,
     ) -> RpcResult<v1::GetRetentionResponse> {
-        let (call, v1::GetRetentionRequest { read, mailbox }) = Call::open(request).await?;
+        let (call, v1::GetRetentionRequest { read, mailbox }) = Call::open_addressed(&self.node, request).await?;
         call.read(&self.node, read, None, |view| retention::get(view, &mailbox)).await
     }
 
@@ -108,7 +110,7 @@ impl handlers::Mesh for Mesh {
         self: Arc<Self>,
         request: Request<v1::DeleteRetentionRequest>,
     ) -> RpcResult<v1::WriteResponse> {
-        let (call, v1::DeleteRetentionRequest { attempt, mailbox }) = Call::open(request).await?;
+        let (call, v1::DeleteRetentionRequest { attempt, mailbox }) = Call::open_addressed(&self.node, request).await?;
         call.change(&self.node, attempt, |view| retention::delete(view, &mailbox)).await
     }
 
@@ -229,7 +231,7 @@ impl handlers::Mesh for Mesh {
     }
 
     async fn transact(self: Arc<Self>, request: Request<v1::TransactRequest>) -> RpcResult<v1::TransactResponse> {
-        let (call, mut request) = Call::open(request).await?;
+        let (call, mut request) = Call::open_addressed(&self.node, request).await?;
         let attempt = request.attempt.take();
         let keeps_leases = request.keep_leases;
         let write = transaction::write(request.try_into()?)?;

@@ -26,6 +26,10 @@ fn is_real_rollback(request: &v1::RollbackRequest) -> bool {
     !request.dry_run
 }
 
+fn is_real_mesh_rollback(request: &v1::RollbackMeshRequest) -> bool {
+    !request.dry_run
+}
+
 audited! {
     handlers::Topology, for Topology;
     changes {
@@ -47,6 +51,8 @@ audited! {
         reject(RejectRequest) -> ApplyResponse: "change-topology", |_request| subject("reject");
         rollback(RollbackRequest) -> ApplyResponse:
             "change-topology", |_request| subject("rollback"), if is_real_rollback;
+        rollback_mesh(RollbackMeshRequest) -> ApplyResponse:
+            "change-topology", |_request| subject("rollback"), if is_real_mesh_rollback;
     }
     reads {}
     others {

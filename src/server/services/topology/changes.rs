@@ -9,14 +9,19 @@ use meshstore_api::{
     Error, Result,
     model::{
         Key, OperationResult, Outcome, ReadMode,
+        document::Permission,
+        features,
+        policy::{Resource, Rule, Surface},
         topology::{Cause, Edit, ItemKind, KeepExisting, MeshChange, Note, Selector, Spec},
     },
     proto::{convert::read_header, v1},
 };
 use meshstore_core::View;
 use meshstore_domain::{
-    Write, presence,
-    topology::{self, Draft, applied::Report, change as rules, confirm, history},
+    Write,
+    mesh::mailbox::usage::Usage,
+    presence,
+    topology::{self, Draft, Rollback, applied::Report, change as rules, confirm, history},
 };
 use meshstore_node::Node;
 use tokio::time::Instant;
@@ -47,6 +52,24 @@ impl Change<'_> {
         Ok(self.target.read(ReadMode::Linearizable, None, self.caller.deadline).await?.0)
     }
 
+    pub(super) fn deadline(&self) -> Instant {
+        self.caller.deadline
+    }
+
+    /// Whether an item exists, and has another name than this.
+    pub(super) async fn renames(&self, kind: ItemKind, id: &str, name: &str) -> Result<bool> {
+        Ok(topology::read::get(&self.view().await?, "id", kind, id).is_ok_and(|item| item.value.name() != Some(name)))
+    }
+
+    /// Requires the permission to receive the mail for a name. Errors: `PermissionDenied`.
+    pub(super) async fn require_mailbox(&mut self, name: &str) -> Result<()> {
+        if let Some(permit) = self.caller.permit.take() {
+            let needed = Rule { permission: Permission::Write, resource: Resource::one(Surface::Messages, name) };
+            self.caller.permit = Some(permit.and(needed, self.caller.deadline).await?);
+        }
+        Ok(())
+    }
+
     /// Whether the change waits for the commit of a transaction.
     pub(super) fn is_in_transaction(&self) -> bool {
         matches!(self.target, Target::Inside(_))
@@ -61,6 +84,12 @@ pub(super) struct Done {
     changed: bool,
     /// Keys of the change's entries in the history, if the outcome has them.
     entries: Vec<Key>,
+}
+
+/// Whether an edit renames a node or a mesh.
+fn renames_address_owner(edit: &Edit) -> bool {
+    let (Some(before), Some(after)) = (&edit.before, &edit.after) else { return false };
+    before.kind() != ItemKind::Region && before.name() != after.name()
 }
 
 impl Topology {
@@ -92,7 +121,8 @@ impl Topology {
         let done = loop {
             let too_large = Mutex::new(None);
             let decide = |view: &View| {
-                let write = decide(view, note)?;
+                let mut write = decide(view, note)?;
+                write.iter_mut().for_each(crate::services::mailbox::sabotage::damage);
                 if let Some(write) = &write
                     && presence::end_before(view, write)?.is_some()
                 {
@@ -137,11 +167,52 @@ impl Topology {
         edit: impl Fn(&mut Draft<'_>, &mut NewIds<'_>) -> Result<()>,
     ) -> Result<Done> {
         let decide = |view: &View, note: &Note| {
-            let mut draft = Draft::open_anyway(view)?;
+            let mailboxes = self.mailboxes(view);
+            let mut draft = Draft::open_anyway(view)?.respecting(&mailboxes);
             edit(&mut draft, &mut NewIds(&self.node))?;
             draft.finish(note.clone(), Cause::Edit)
         };
         self.decide(change, decide).await
+    }
+
+    fn mailboxes<'a>(&'a self, view: &'a View) -> Usage<'a, impl Fn(&str) -> bool> {
+        Usage { view, has_consumer: |mailbox: &str| self.node.watches().queues().has_had_consumer(mailbox.as_bytes()) }
+    }
+
+    /// The response to a dry run.
+    fn plan_response(&self, view: &View, draft: &Draft<'_>, cause: &Cause) -> RpcResult<v1::ApplyResponse> {
+        draft.check(cause)?;
+        let edits = draft.edits()?.into_iter().map(Into::into).collect();
+        Ok(Response::new(v1::ApplyResponse { revision: view.revision(), leader_id: self.node.id(), edits }))
+    }
+
+    /// Rolls a mesh back, or only reports the edits.
+    pub(super) async fn roll_back(
+        &self,
+        change: &Change<'_>,
+        rollback: &Rollback,
+        dry_run: bool,
+    ) -> RpcResult<v1::ApplyResponse> {
+        if rollback.revision == 0 {
+            return Err(Error::invalid("revision", "0", "is required: revision 0 would delete the mesh").into());
+        }
+        let cause = Cause::Rollback(rollback.revision);
+        let view = change.view().await?;
+        if dry_run {
+            return self.plan_response(&view, &rollback.plan(&view)?.respecting(&self.mailboxes(&view)), &cause);
+        }
+        // An error is not returned yet: if an earlier attempt has succeeded, its outcome is the result.
+        let edits = rollback.plan(&view).and_then(|draft| draft.edits()).unwrap_or_default();
+        drop(view);
+        if edits.iter().any(renames_address_owner) {
+            self.node.require(features::LASTING_ADDRESSES, change.deadline()).await?;
+        }
+        let decide = |view: &View, note: &Note| {
+            let mailboxes = self.mailboxes(view);
+            rollback.plan(view)?.respecting(&mailboxes).finish(note.clone(), cause.clone())
+        };
+        let done = self.decide(change, decide).await?;
+        self.applied_response(change, &done).await
     }
 
     pub(super) fn write_response(&self, done: &Done) -> Response<v1::WriteResponse> {
@@ -257,17 +328,16 @@ impl Topology {
             }
             Cause::ApplyUnconfirmed(confirm_within_ms)
         };
-        let leader_id = self.node.id();
         if dry_run {
             let view = change.view().await?;
-            let mut draft = Draft::open_anyway(&view)?;
+            let mailboxes = self.mailboxes(&view);
+            let mut draft = Draft::open_anyway(&view)?.respecting(&mailboxes);
             topology::apply(&mut draft, &mut NewIds(&self.node), spec, keep_existing)?;
-            draft.check_not_held()?;
-            let edits = draft.edits()?.into_iter().map(Into::into).collect();
-            return Ok(Response::new(v1::ApplyResponse { revision: view.revision(), leader_id, edits }));
+            return self.plan_response(&view, &draft, &cause);
         }
         let decide = |view: &View, note: &Note| {
-            let mut draft = Draft::open_anyway(view)?;
+            let mailboxes = self.mailboxes(view);
+            let mut draft = Draft::open_anyway(view)?.respecting(&mailboxes);
             topology::apply(&mut draft, &mut NewIds(&self.node), spec.clone(), keep_existing)?;
             draft.finish(note.clone(), cause.clone())
         };

@@ -10,11 +10,9 @@ use std::sync::Arc;
 use meshstore_api::{
     Error, Result,
     model::{
-        ReadMode,
+        ReadMode, features,
         mesh::{Page, PageRequest, Stored},
-        topology::{
-            Edit, Item, ItemKind, KeepExisting, NewNode, NodeChange, Note, RegionChange, RouteChange, Selector,
-        },
+        topology::{Item, ItemKind, KeepExisting, NewNode, NodeChange, Note, RegionChange, RouteChange, Selector},
     },
     proto::{
         convert::required,
@@ -24,7 +22,7 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 use meshstore_domain::topology::{
-    Draft,
+    Draft, Rollback,
     change::{
         Ids, {self},
     },
@@ -135,6 +133,11 @@ impl handlers::Topology for Topology {
         let (call, v1::ModifyMeshRequest { attempt, note, mesh_id, fields }) = Call::open(request).await?;
         let change = self.begin_change(call, attempt, note).await?;
         let fields = self.mesh_change(&change, fields.unwrap_or_default()).await?;
+        if let Some(name) = &fields.name
+            && change.renames(ItemKind::Mesh, &mesh_id, name).await?
+        {
+            self.node.require(features::LASTING_ADDRESSES, change.deadline()).await?;
+        }
         let modify = |draft: &mut Draft<'_>, _: &mut NewIds<'_>| change::modify_mesh(draft, &mesh_id, fields.clone());
         Ok(self.write_response(&self.edit(&change, modify).await?))
     }
@@ -151,7 +154,13 @@ impl handlers::Topology for Topology {
         let fields: NodeChange = fields.unwrap_or_default().try_into()?;
         let modify =
             |draft: &mut Draft<'_>, _: &mut NewIds<'_>| change::modify_node(draft, &mesh_id, &node_id, fields.clone());
-        let change = self.begin_change(call, attempt, note).await?;
+        let mut change = self.begin_change(call, attempt, note).await?;
+        if let Some(name) = &fields.name
+            && change.renames(ItemKind::Node, &node_id, name).await?
+        {
+            change.require_mailbox(name).await?;
+            self.node.require(features::LASTING_ADDRESSES, change.deadline()).await?;
+        }
         Ok(self.write_response(&self.edit(&change, modify).await?))
     }
 
@@ -251,22 +260,15 @@ impl handlers::Topology for Topology {
     }
 
     async fn rollback(self: Arc<Self>, request: Request<v1::RollbackRequest>) -> RpcResult<v1::ApplyResponse> {
-        let (call, v1::RollbackRequest { attempt, note, revision: to, dry_run }) = Call::open(request).await?;
-        if to == 0 {
-            return Err(Error::invalid("revision", "0", "is required: revision 0 would delete every mesh").into());
-        }
+        let (call, v1::RollbackRequest { attempt, note, revision, dry_run }) = Call::open(request).await?;
         let change = self.begin_change(call, attempt, note).await?;
-        let leader_id = self.node.id();
-        if dry_run {
-            let view = change.view().await?;
-            let forward = history::diff(&view, to, 0)?;
-            let invert = |edit: Edit| v1::Edit::from(Edit { before: edit.after, after: edit.before });
-            let edits = forward.into_iter().map(invert).collect();
-            return Ok(Response::new(v1::ApplyResponse { revision: view.revision(), leader_id, edits }));
-        }
-        let decide = |view: &View, note: &Note| confirm::rollback(view, to, note.clone());
-        let done = self.decide(&change, decide).await?;
-        self.applied_response(&change, &done).await
+        self.roll_back(&change, &Rollback { revision, mesh: None }, dry_run).await
+    }
+
+    async fn rollback_mesh(self: Arc<Self>, request: Request<v1::RollbackMeshRequest>) -> RpcResult<v1::ApplyResponse> {
+        let (call, v1::RollbackMeshRequest { attempt, note, revision, dry_run, mesh }) = Call::open(request).await?;
+        let change = self.begin_change(call, attempt, note).await?;
+        self.roll_back(&change, &Rollback { revision, mesh: Some(mesh) }, dry_run).await
     }
 
     async fn show_mesh(self: Arc<Self>, request: Request<v1::ShowMeshRequest>) -> RpcResult<v1::ShowMeshResponse> {

@@ -79,7 +79,7 @@ impl Watch {
         let slot = WatchSlot::acquire(&request)?;
         let principal = request.head.principal().clone();
         let credentials = request.head.origin.credentials.clone();
-        let (mut call, request) = Call::open(request).await?;
+        let (mut call, request) = Call::open_addressed(&self.node, request).await?;
         let actor = match &request.what {
             Some(What::Documents(documents)) => {
                 call.authorise_actor(

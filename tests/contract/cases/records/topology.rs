@@ -331,7 +331,7 @@ async fn a_rollback_restores_exactly(client: &Client) {
     topology.apply(ring(&mesh, &members), None).await.unwrap();
     let then = shown(&topology, &mesh).await;
     let at = revision(client).await;
-    // Makes many kinds of changes: removes nodes, swaps names, adds and modifies nodes.
+    // Makes many kinds of changes: removes nodes, passes a name on, adds and modifies nodes.
     members.remove(0);
     topology.apply(ring(&mesh, &members), None).await.unwrap();
     let id = then.mesh.id.clone();
@@ -339,9 +339,10 @@ async fn a_rollback_restores_exactly(client: &Client) {
     let rename = |to: &str| NodeChange { name: Some(to.into()), ..NodeChange::default() };
     let first = &nodes[0];
     let second = &nodes[1];
-    topology.modify_node(&id, &first.id, rename(&unique("aside"))).await.unwrap();
-    topology.modify_node(&id, &second.id, rename(&first.name)).await.unwrap();
-    topology.modify_node(&id, &first.id, rename(&second.name)).await.unwrap();
+    let passed_on = unique("passed-on");
+    for (node, name) in [(first, &passed_on), (first, &unique("aside")), (second, &passed_on)] {
+        topology.modify_node(&id, &node.id, rename(name)).await.unwrap();
+    }
     topology.join_mesh(&id, None, node(&then.nodes[0].name)).await.unwrap();
     topology.delete_region(&then.regions[0].id).await.unwrap();
     topology.add_region(&then.regions[0].name, RegionChange::default()).await.unwrap();

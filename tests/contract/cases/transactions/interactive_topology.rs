@@ -138,7 +138,8 @@ async fn changes_follow_each_other_in_a_transaction(client: &Client) {
         _ => None,
     });
     assert_eq!(cost, Some(4));
-    outside.rollback(revision - 1).await.unwrap();
+    let mesh = outside.mesh(&mesh_id).await.unwrap().value.name;
+    outside.rollback_mesh(&mesh, revision - 1).await.unwrap();
     assert_eq!(outside.routes_for_node(&first).await.unwrap()[0].value.target_node_id, second, "all of it went back");
 }
 

@@ -17,6 +17,7 @@ use crate::{
     mesh::{
         large,
         mailbox::{
+            Now,
             entry::{QueueEntry, State},
             envelope, expiry, ordering, settings,
         },
@@ -33,8 +34,7 @@ const UNLISTED_DEPTH: u64 = 1_024;
 /// The messages that a write has stored so far.
 pub(in crate::mesh::mailbox) struct Arrivals<'v> {
     view: &'v View,
-    /// Log time.
-    now_ms: u64,
+    now: Now,
     may_be_unlisted: bool,
     mailboxes: BTreeMap<String, PendingMailbox>,
 }
@@ -46,8 +46,8 @@ struct PendingMailbox {
 }
 
 impl<'v> Arrivals<'v> {
-    pub(in crate::mesh::mailbox) fn new(view: &'v View, now_ms: u64, may_be_unlisted: bool) -> Self {
-        Self { view, now_ms, may_be_unlisted, mailboxes: BTreeMap::new() }
+    pub(in crate::mesh::mailbox) fn new(view: &'v View, now: Now, may_be_unlisted: bool) -> Self {
+        Self { view, now, may_be_unlisted, mailboxes: BTreeMap::new() }
     }
 
     fn mailbox(&mut self, name: &str) -> Result<&mut PendingMailbox> {
@@ -76,11 +76,23 @@ impl<'v> Arrivals<'v> {
         envelope: &Envelope,
         delay_ms: u64,
     ) -> Result<()> {
+        let queued = self.queue_entry(write, &key, &message, envelope, delay_ms)?;
+        self.store(write, key, message, envelope.expires_at_ms, queued)
+    }
+
+    /// Adds a message with this queue entry to a write.
+    pub(in crate::mesh::mailbox) fn store(
+        &mut self,
+        write: &mut Write,
+        key: Key,
+        message: MessageRecord,
+        expires_at_ms: u64,
+        queued: QueueEntry,
+    ) -> Result<()> {
         let MessageRecord { from, to, timestamp, body, .. } = &message;
         let mailbox = self.mailbox(to)?;
         mailbox.length += 1;
         let is_shallow = mailbox.length <= UNLISTED_DEPTH;
-        let queued = self.queue_entry(write, &key, &message, envelope, delay_ms)?;
         let mut entries = match self.may_be_unlisted && is_shallow && queued.state == State::Ready {
             true => vec![index::unlisted_entry(from, to, *timestamp)],
             false => index::entries(from, to, *timestamp),
@@ -88,7 +100,7 @@ impl<'v> Arrivals<'v> {
         if let Body::Upload(upload) = body {
             entries.push(large::reference(upload));
         }
-        entries.extend(expiry::entry(envelope.expires_at_ms));
+        entries.extend(expiry::entry(expires_at_ms));
         // The default queue entry is left to `enqueue`.
         if queued != QueueEntry::new(to.clone(), 0) {
             entries.extend(queued.entries());
@@ -119,7 +131,7 @@ impl<'v> Arrivals<'v> {
         // consumers block them.
         let may_guard = !matches!(body, Body::Published(_));
         if delay_ms > 0 {
-            entry.state = State::Delayed { until_ms: self.now_ms + delay_ms };
+            entry.state = State::Delayed { until_ms: self.now.after(delay_ms) };
         } else if follows_in_same_write || (may_guard && ordering::arrives_blocked(self.view, write, key, &entry)?) {
             entry.state = State::Blocked;
         }

@@ -13,11 +13,11 @@ use meshstore_api::{
     model::{
         Key,
         mail::{Envelope, Mail, MailReceipt, SERVICE_HEADER, is_store_header, reply_address, request_of},
-        mesh::Message,
+        mesh::{LargeContent, Message},
         service,
         session::Attempt,
         trace::TraceParent,
-        transaction::{Compare, Operation, Put},
+        transaction::{Operation, Put},
     },
 };
 use meshstore_core::View;
@@ -27,7 +27,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 pub(super) use self::arrivals::Arrivals;
 use self::dedup::Deduplication;
 use super::{
-    discarded::{Cause, Discards},
+    Now,
+    discarded::{Discards, Reason},
     entry::QueuedMessage,
     envelope, request, settings,
     topics::{
@@ -39,6 +40,7 @@ use crate::{
     Write,
     check::{check_count, check_length, check_name, check_range},
     mesh::{
+        large::UploadId,
         message::{
             self,
             record::{Body, ExternalContent, MessageRecord, PUBLICATIONS, describe_single_chunk},
@@ -46,7 +48,7 @@ use crate::{
         transaction::locate_error,
     },
     policy,
-    topology::{address, mail_moves},
+    topology::owners,
 };
 
 /// The context of a call that sends mail.
@@ -101,6 +103,8 @@ struct PreparedMail {
     /// original id.
     generated_id: u128,
     has_chosen_id: bool,
+    /// The content, if it was uploaded in chunks.
+    upload: Option<ExternalContent>,
 }
 
 /// Identifies a call: by its position in its session if it has one, otherwise by a random number.
@@ -128,6 +132,15 @@ impl Outbox {
         let mut prepared = PreparedMail::new(mail, context.call_id, context.wall_ms)?;
         prepared.mail.message.envelope.reply_to = reply_address(context.call_id);
         Ok(Self { field: "request", mail: vec![prepared], context })
+    }
+
+    /// Makes an upload the content of its only message.
+    #[must_use]
+    pub fn with_upload(mut self, upload: UploadId, content: LargeContent) -> Self {
+        if let [only] = self.mail.as_mut_slice() {
+            only.upload = Some(ExternalContent::new(upload.0, content));
+        }
+        self
     }
 
     /// This outbox with a receiver for each message to a service. `resolve` returns the name of a node. Errors: those of `resolve`.
@@ -167,22 +180,23 @@ impl Outbox {
     }
 
     /// The write that stores the mail, and a receipt for each item. `acknowledged` are the messages that the same
-    /// transaction deletes. `now_ms` is the current log time.
+    /// transaction deletes.
     ///
-    /// Errors: `InvalidArgument`; `Refused` for too many subscribers, or for a reply to a request that is not acknowledged.
+    /// Errors: `InvalidArgument`; `Refused` for too many subscribers, for the plain name of another mesh's node, or for a reply to
+    /// a request that is not acknowledged.
     pub(super) fn decide(
         &self,
         view: &View,
         acknowledged: &[QueuedMessage],
-        now_ms: u64,
+        now: Now,
     ) -> Result<(Write, Vec<MailReceipt>)> {
         let mut sending = WriteBuilder {
             view,
             context: &self.context,
             acknowledged,
-            now_ms,
+            now_ms: now.log_time_ms,
             write: Write::default(),
-            arrivals: Arrivals::new(view, now_ms, true),
+            arrivals: Arrivals::new(view, now, true),
             deduplication: Deduplication::new(self.context.call_id),
             discards: Discards::default(),
             forwarded: BTreeSet::new(),
@@ -194,11 +208,7 @@ impl Outbox {
         }
         let WriteBuilder { mut write, discards, .. } = sending;
         if self.publishes() {
-            write.guards.extend(subscriptions::guards(view));
-            write.guards.push(policy::unchanged(view));
-        } else if !self.context.mesh.is_empty() && !self.mail.is_empty() {
-            // A receiver may get another address before the write is applied.
-            write.guards.push(Compare::unchanged_since(mail_moves::SCOPE, view.revision()));
+            write.guards.extend([subscriptions::guard(view), policy::unchanged(view)]);
         }
         discards.add_to(view, &mut write)?;
         Ok((write, receipts))
@@ -225,7 +235,7 @@ impl PreparedMail {
             mail.message.envelope.expires_at_ms = wall_ms.saturating_add(mail.ttl_ms);
         }
         envelope::complete(&mut mail.message.envelope, &mail.message.from);
-        Ok(Self { mail, generated_id, has_chosen_id })
+        Ok(Self { mail, generated_id, has_chosen_id, upload: None })
     }
 
     fn is_publication(&self) -> bool {
@@ -284,9 +294,9 @@ struct WriteBuilder<'a> {
 
 impl WriteBuilder<'_> {
     fn add(&mut self, prepared: &PreparedMail) -> Result<MailReceipt> {
-        let PreparedMail { mail, has_chosen_id, .. } = prepared;
+        let PreparedMail { mail, has_chosen_id, upload, .. } = prepared;
         let Message { id, from, to, content, timestamp, .. } = &mail.message;
-        let to = address::resolve(self.view, &self.context.mesh, from, to)?;
+        let to = owners::receiver(self.view, &mut self.write, &self.context.mesh, from, to)?;
         // A duplicate may be on its way to another instance of the service.
         let service = (!mail.service.is_empty()).then(|| format!("service/{}", mail.service));
         if let Some(earlier) =
@@ -294,7 +304,7 @@ impl WriteBuilder<'_> {
         {
             return Ok(earlier);
         }
-        let body = Body::Inline(content.clone());
+        let body = upload.map_or_else(|| Body::Inline(content.clone()), Body::Upload);
         let mut record = MessageRecord {
             from: from.clone(),
             to,
@@ -302,8 +312,15 @@ impl WriteBuilder<'_> {
             body,
             envelope: mail.message.envelope.clone(),
         };
-        if !mail.forwards.is_empty() {
-            self.inherit_from_forwarded(mail, &mut record)?;
+        match mail.forwards.is_empty() {
+            true => self.resolve_reply_address(&mut record)?,
+            false => self.inherit_from_forwarded(mail, &mut record)?,
+        }
+        // The destination stays that node, whatever it is called when the message gets there.
+        if !record.envelope.destination.is_empty()
+            && let Some(destination) = owners::neighbour(self.view, &record.to, &record.envelope.destination)?
+        {
+            record.envelope.destination = destination.address().into();
         }
         if let Some(trace) = &self.context.trace {
             envelope::add_trace(&mut record.envelope, trace);
@@ -338,6 +355,17 @@ impl WriteBuilder<'_> {
         Ok(receipt)
     }
 
+    /// Makes `reply_to` mean to the receiver what it means to the sender, even if they are in different meshes.
+    fn resolve_reply_address(&self, MessageRecord { from, to, envelope, .. }: &mut MessageRecord) -> Result<()> {
+        if !envelope.reply_to.is_empty()
+            && request_of(&envelope.reply_to).is_none()
+            && let Some(member) = owners::neighbour(self.view, from, &envelope.reply_to)?
+        {
+            envelope.reply_to = owners::seen_from(self.view, to, member.address().into())?;
+        }
+        Ok(())
+    }
+
     /// Whether a mailbox keeps a message beyond the end of its delay.
     fn is_kept_for(&self, mailbox: &str, delay_ms: u64) -> Result<bool> {
         Ok(delay_ms == 0 || settings::effective(self.view, mailbox)?.max_age_ms.is_none_or(|age_ms| delay_ms < age_ms))
@@ -352,6 +380,8 @@ impl WriteBuilder<'_> {
         let mut original = MessageRecord::read(self.view, &received.key, &received.record)?;
         // The store set these for the receiver that it chose.
         original.envelope.headers.retain(|name, _| !is_store_header(name));
+        original.envelope.destination =
+            owners::destination_name(self.view, &original.to, original.envelope.destination)?;
         record.envelope = envelope::forward(original.envelope, &original.from, &mail.message.envelope)?;
         if mail.replaces_content {
             // The content is no longer what was published.
@@ -377,7 +407,8 @@ impl WriteBuilder<'_> {
         shared: MessageRecord,
     ) -> Result<MailReceipt> {
         let subject = &shared.envelope.subject;
-        let subscribers = subscriptions::subscribers(self.view, subject)?;
+        let mesh = owners::mesh_of(self.view, &shared.from, &self.context.mesh)?;
+        let subscribers = subscriptions::subscribers(self.view, mesh.as_deref(), subject)?;
         self.copies += subscribers.len();
         if self.copies > limits::PUBLISHED_COPIES {
             return Err(Error::Refused(format!(
@@ -388,12 +419,15 @@ impl WriteBuilder<'_> {
         let content = ExternalContent::new(*generated_id, describe_single_chunk(&mail.message.content));
         let mut receipt = MailReceipt { id: mail.message.id.clone(), ..MailReceipt::default() };
         for (mailbox, admission) in subscribers {
-            let has_capacity = match admission {
-                Admission::Denied => false,
-                Admission::Below(max_pending) => self.arrivals.has_capacity(&mailbox, max_pending)?,
+            let obstacle = match admission {
+                Admission::Suspended => Some(Reason::Suspended),
+                Admission::Denied => Some(Reason::Denied),
+                Admission::Below(max) if !self.arrivals.has_capacity(&mailbox, max)? => Some(Reason::Full),
+                Admission::Below(_) if !self.is_kept_for(&mailbox, mail.delay_ms)? => Some(Reason::DelayOutlastsMaxAge),
+                Admission::Below(_) => None,
             };
-            if !has_capacity || !self.is_kept_for(&mailbox, mail.delay_ms)? {
-                self.discards.count(Cause::Missed, &mailbox);
+            if let Some(reason) = obstacle {
+                self.discards.add_message(&receipt.id, &shared, &mailbox, reason);
                 receipt.missed += 1;
                 continue;
             }
@@ -425,7 +459,7 @@ mod tests {
     fn a_deduplication_key_has_exactly_these_bytes() {
         let message = Mail::new("f", "t", "").with_id("i").with_dedup_key("k");
         let outbox = Outbox::new("mail", vec![message], SendContext { call_id: 7, ..SendContext::default() }).unwrap();
-        let (write, _) = outbox.decide(&Pairs::default().view(1), &[], 0).unwrap();
+        let (write, _) = outbox.decide(&Pairs::default().view(1), &[], Now::default()).unwrap();
         let Some(Operation::Put { key, put }) = write.transaction.then.first() else { panic!("{write:?}") };
         assert_eq!(key.as_bytes().as_ref(), b"\x1D\0\0\0\0t\0\x01f\0\x01k");
         assert_eq!((codec::kind(&put.value), put.ttl_ms), (Some(83), Some(120_000)));

@@ -18,3 +18,8 @@ pub use reclaim::ReclaimPublications;
 pub(super) fn id_text(id: u128) -> String {
     format!("{id:032x}")
 }
+
+/// Whether a text has the form of [`id_text`].
+pub(super) fn is_id(text: &str) -> bool {
+    u128::from_str_radix(text, 16).is_ok_and(|id| id_text(id) == text)
+}

@@ -5,6 +5,9 @@
 //!
 //! A subscription delivers only while its [`Subscriber`] may read the subject. The subscriber is the payload of the subscription's
 //! index entry, which the previous release ignores, so subscribing needs no feature level during a rolling upgrade.
+//!
+//! What a node publishes reaches the plain mailboxes and the nodes of its own mesh. It crosses into another mesh only along a
+//! [`Path`] that names one.
 
 use std::collections::BTreeMap;
 
@@ -17,11 +20,12 @@ use meshstore_api::{
         document::Permission,
         identity::Roles,
         key::prefix_end,
-        keyspace::{self, INDEX_SUBSCRIPTION_MAILBOX},
+        keyspace::{self, INDEX_SUBSCRIPTION_DECLARED, INDEX_SUBSCRIPTION_MAILBOX},
         kind,
-        mail::Subscription,
+        mail::{Subscription, qualified_address},
         mesh::{Page, PageRequest},
         policy::{Resource, Rule},
+        topology::Mesh,
         transaction::{Compare, Operation, Put, Relation, ScopeField},
     },
 };
@@ -32,25 +36,27 @@ use serde::{Deserialize, Serialize};
 use super::subject::{self, ANY_REST, ANY_TOKEN, SEPARATOR};
 use crate::{
     Write, lease,
-    list::{Pager, Range},
+    list::{Pager, Range, successor},
     mesh::{
         mailbox::{check_mailbox, entry},
         message::{self, index},
     },
     policy,
-    topology::mail_moves::{self, MailMove, PendingMove},
+    topology::{owners, tombstone::Tombstone},
 };
 
 /// The scope of all subscriptions.
 pub const SCOPE: ScopeId = ScopeId::new(keyspace::SUBSCRIPTIONS, keyspace::NO_SCOPE);
 /// Ends the pattern in a key. No pattern contains it.
 const END_OF_PATTERN: char = '\0';
+/// How many subscriptions are read at once.
+const READ_BATCH: usize = 1_000;
 
 /// The value of a subscription. Frozen.
 #[derive(Serialize, Deserialize)]
 struct StoredSubscription {
     max_pending: u64,
-    /// The revision since which the subscriber has had this mailbox, if a move has brought it there; otherwise 0.
+    /// The revision since which the subscriber has had this mailbox, if a [move](crate::mesh::mailbox::moves) has brought it there; otherwise 0.
     moved_at: u64,
 }
 
@@ -77,6 +83,8 @@ impl Subscriber {
 /// Whether a subscribed mailbox gets a publication. The greatest admission of its subscriptions counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::mesh::mailbox) enum Admission {
+    /// Its node was removed.
+    Suspended,
     /// The subscriber may no longer read the subject.
     Denied,
     /// While the mailbox has fewer than this many messages.
@@ -106,9 +114,9 @@ impl LoadedSubscription {
         let payload = record.entries.iter().map(|entry| &entry.payload).find(|payload| !payload.is_empty());
         let subscriber =
             payload.map(|payload| codec::decode_payload(payload)).transpose().map_err(|_| damaged(view))?;
-        let subscription = Subscription::new(mailbox, subject)
-            .with_max_pending(max_pending)
-            .with_lease(lease::of_record(record).unwrap_or_default());
+        let declared = record.entries.iter().any(|entry| entry.scope == INDEX_SUBSCRIPTION_DECLARED);
+        let lease = lease::of_record(record).unwrap_or_default();
+        let subscription = Subscription { lease, max_pending, declared, ..Subscription::new(mailbox, subject) };
         Ok(Self { key, subscription, subscriber, since: if moved_at == 0 { record.mod_revision } else { moved_at } })
     }
 
@@ -117,12 +125,17 @@ impl LoadedSubscription {
         Self::decode(view, key, &record)
     }
 
-    /// Its admission for a publication, which `needed` allows to read.
-    fn admission(&self, view: &View, needed: &Rule) -> Result<Admission> {
-        if let Some(subscriber) = &self.subscriber
-            && !subscriber.may(view, needed)?
-        {
-            return Ok(Admission::Denied);
+    /// Its admission for a publication, whose readers need these rules.
+    fn admission(&self, view: &View, needed: &[Rule]) -> Result<Admission> {
+        if self.is_suspended(view)? {
+            return Ok(Admission::Suspended);
+        }
+        for rule in needed {
+            if let Some(subscriber) = &self.subscriber
+                && !subscriber.may(view, rule)?
+            {
+                return Ok(Admission::Denied);
+            }
         }
         Ok(match self.subscription.max_pending {
             0 => Admission::Below(limits::SUBSCRIPTION_PENDING_DEFAULT),
@@ -130,17 +143,24 @@ impl LoadedSubscription {
         })
     }
 
-    /// The mailbox in which its mail belongs once these moves are finished; `None` if its node was removed.
-    fn mailbox_after(self, moves: &[PendingMove]) -> Option<String> {
-        let mut mailbox = self.subscription.mailbox;
-        for pending in moves.iter().filter(|pending| self.subscription.lease == 0 && self.since <= pending.revision) {
-            match &pending.action {
-                MailMove::Rename { from, to } if *from == mailbox => mailbox.clone_from(to),
-                MailMove::Abandon { address, .. } if *address == mailbox => return None,
-                _ => {}
-            }
-        }
-        Some(mailbox)
+    /// Whether it is durable, and was made by a revision.
+    fn is_durable_since(&self, revision: u64) -> bool {
+        self.subscription.lease == 0 && self.since <= revision
+    }
+
+    /// Whether it belongs to a node that was removed.
+    fn is_suspended(&self, view: &View) -> Result<bool> {
+        let tombstone = Tombstone::at(view, &self.subscription.mailbox)?;
+        Ok(tombstone.is_some_and(|tombstone| self.is_durable_since(tombstone.revision())))
+    }
+
+    /// The id of the mesh to which it belongs; `None` for a plain mailbox.
+    fn mesh_id(&self, view: &View) -> Result<Option<String>> {
+        let mailbox = &self.subscription.mailbox;
+        Ok(match self.is_suspended(view)? {
+            true => Tombstone::at(view, mailbox)?.map(|tombstone| tombstone.mesh_id().into()),
+            false => owners::at(view, mailbox)?.map(|owner| owner.mesh_id.clone()),
+        })
     }
 }
 
@@ -149,22 +169,22 @@ fn key(mailbox: &str, pattern: &str) -> Key {
 }
 
 fn put(subscription: &Subscription, subscriber: Option<&Subscriber>, moved_at: u64) -> Operation {
-    let Subscription { mailbox, subject, lease, max_pending, .. } = subscription;
+    let Subscription { mailbox, subject, lease, max_pending, declared } = subscription;
     let payload = subscriber.map(codec::encode_payload).unwrap_or_default().into();
+    let by_mailbox = |index| index::plain_entry(index, index::names_key(&[mailbox]));
+    let mut entries = vec![Entry { payload, ..by_mailbox(INDEX_SUBSCRIPTION_MAILBOX) }];
+    entries.extend(declared.then(|| by_mailbox(INDEX_SUBSCRIPTION_DECLARED)));
     let put = Put {
-        entries: vec![Entry {
-            payload,
-            ..index::plain_entry(INDEX_SUBSCRIPTION_MAILBOX, index::names_key(&[mailbox]))
-        }],
+        entries,
         references: (*lease != 0).then(|| lease::reference(*lease)).into_iter().collect(),
         ..Put::value(codec::encode_payload(&StoredSubscription { max_pending: *max_pending, moved_at }))
     };
     Operation::Put { key: key(mailbox, subject), put }
 }
 
-/// Guards that fail if any subscription was created, deleted or moved to another mailbox after the view's revision.
-pub(in crate::mesh::mailbox) fn guards(view: &View) -> [Compare; 2] {
-    [SCOPE, mail_moves::SCOPE].map(|scope| Compare::unchanged_since(scope, view.revision()))
+/// A guard that fails if any subscription was created or deleted after the view's revision.
+pub(in crate::mesh::mailbox) fn guard(view: &View) -> Compare {
+    Compare::unchanged_since(SCOPE, view.revision())
 }
 
 /// Checks a subscription. Errors: `InvalidArgument`.
@@ -216,61 +236,111 @@ pub fn unsubscribe(mailbox: &str, pattern: &str) -> Result<Write> {
     Ok(Write::if_exists(key.clone(), vec![Operation::Delete { key }], missing))
 }
 
-fn keys_of(view: &View, mailbox: &str) -> Result<Vec<Key>> {
+pub(in crate::mesh::mailbox) fn keys_of(view: &View, mailbox: &str) -> Result<Vec<Key>> {
     let entries = entry::read(view, INDEX_SUBSCRIPTION_MAILBOX, &index::mailbox(mailbox), 2 * limits::SUBSCRIPTIONS)?;
     Ok(entries.into_iter().map(|found| found.record_key).collect())
 }
 
-/// What happens to the durable subscriptions of a node that is renamed or removed.
-#[derive(Clone, Copy)]
-pub(in crate::mesh::mailbox) enum Transfer<'a> {
-    /// They move to this mailbox.
-    MoveTo(&'a str),
-    Delete,
+/// Whether a mailbox has a subscription that is not suspended.
+pub(in crate::mesh::mailbox) fn has_active(view: &View, mailbox: &str) -> Result<bool> {
+    for key in keys_of(view, mailbox)? {
+        if !LoadedSubscription::read(view, key)?.is_suspended(view)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
-/// Extends `write` to move or delete the durable subscriptions that the mailbox `from` had at a revision.
+/// Extends `write` to delete the durable subscriptions that the mailbox `from` had at a revision, and to give them to `to`, if that
+/// is set.
 pub(in crate::mesh::mailbox) fn transfer(
     view: &View,
     write: &mut Write,
     from: &str,
-    action: Transfer<'_>,
+    to: Option<&str>,
     revision: u64,
 ) -> Result<()> {
     for key in keys_of(view, from)? {
         let record = message::indexed(view, &key)?;
-        let LoadedSubscription { key, mut subscription, subscriber, since } =
-            LoadedSubscription::decode(view, key, &record)?;
-        if subscription.lease != 0 || since > revision {
+        let found = LoadedSubscription::decode(view, key, &record)?;
+        if !found.is_durable_since(revision) {
             continue;
         }
-        write.guards.push(Compare::written_at(key.clone(), record.mod_revision));
-        write.transaction.then.push(Operation::Delete { key });
-        if let Transfer::MoveTo(to) = action {
-            subscription.mailbox = to.into();
-            write.transaction.then.push(put(&subscription, subscriber.as_ref(), revision));
+        write.guards.push(Compare::written_at(found.key.clone(), record.mod_revision));
+        write.transaction.then.push(Operation::Delete { key: found.key });
+        if let Some(to) = to {
+            let subscription = Subscription { mailbox: to.into(), ..found.subscription };
+            write.transaction.then.push(put(&subscription, found.subscriber.as_ref(), revision));
         }
     }
     Ok(())
 }
 
-/// The mailboxes that subscribe to a subject, each with its admission. The search may stop early
-/// once it has found more subscribers than a publication may have.
-pub(in crate::mesh::mailbox) fn subscribers(view: &View, subject: &str) -> Result<BTreeMap<String, Admission>> {
-    let moves = mail_moves::pending(view)?;
-    let needed = Rule { permission: Permission::Read, resource: Resource::subjects(subject) };
-    let mut subscribers = BTreeMap::new();
-    for pattern in candidate_patterns(view, subject)? {
-        for (key, record) in with_prefix(view, &format!("{pattern}{END_OF_PATTERN}"), limits::PUBLISHED_COPIES + 1)? {
-            let found = LoadedSubscription::decode(view, key, &record)?;
-            let admission = found.admission(view, &needed)?;
-            if let Some(mailbox) = found.mailbox_after(&moves) {
-                let greatest = subscribers.entry(mailbox).or_insert(admission);
-                *greatest = admission.max(*greatest);
-            }
+/// A way on which a publication reaches subscribers.
+enum Path {
+    /// From a plain sender to everybody.
+    Everywhere,
+    /// To the plain mailboxes, and the nodes of the publisher's mesh, which has this id.
+    Home(String),
+    /// To the nodes of the mesh that the subject names, which has this id.
+    Into(String),
+    /// To the subscriptions that name the publisher's mesh, and so begin with this text.
+    OutOf(String),
+}
+
+impl Path {
+    /// The paths of a publication, each with the subject that subscriptions must match on it.
+    fn all(view: &View, mesh: Option<&Mesh>, subject: &str) -> Result<Vec<(Self, String)>> {
+        let mut paths = vec![(mesh.map_or(Self::Everywhere, |mesh| Self::Home(mesh.id.clone())), subject.to_owned())];
+        for name in mesh.map(|mesh| owners::mesh_names(view, mesh)).transpose()?.iter().flatten() {
+            paths.push((Self::OutOf(qualified_address(name, "")), qualified_address(name, subject)));
         }
-        if subscribers.len() > limits::PUBLISHED_COPIES {
-            break;
+        for (name, rest) in owners::splits(subject) {
+            paths.extend(owners::mesh_named(view, name)?.map(|named| (Self::Into(named.id.clone()), rest.to_owned())));
+        }
+        Ok(paths)
+    }
+
+    fn leads_to(&self, view: &View, found: &LoadedSubscription) -> Result<bool> {
+        Ok(match self {
+            Self::Everywhere => true,
+            Self::Home(mesh_id) => found.mesh_id(view)?.is_none_or(|own| own == *mesh_id),
+            Self::Into(mesh_id) => found.mesh_id(view)?.as_ref() == Some(mesh_id),
+            Self::OutOf(prefix) => found.subscription.subject.starts_with(prefix),
+        })
+    }
+}
+
+/// The mailboxes that subscribe to what a node of `mesh`, or a plain sender, publishes, each with its admission. The search may stop
+/// early once it has found more subscribers than a publication may have.
+pub(in crate::mesh::mailbox) fn subscribers(
+    view: &View,
+    mesh: Option<&Mesh>,
+    subject: &str,
+) -> Result<BTreeMap<String, Admission>> {
+    let mut subscribers = BTreeMap::new();
+    let read = |subject: &str| Rule { permission: Permission::Read, resource: Resource::subjects(subject) };
+    for (path, matched) in Path::all(view, mesh, subject)? {
+        // Otherwise creating a mesh would open subjects to those who may read them with or without its name.
+        let mut needed = vec![read(subject)];
+        needed.extend((matched != subject).then(|| read(&matched)));
+        for pattern in candidate_patterns(view, &matched)? {
+            let mut start = format!("{pattern}{END_OF_PATTERN}").into_bytes();
+            let end = prefix_end(&start);
+            while subscribers.len() <= limits::PUBLISHED_COPIES {
+                let records = view.records(SCOPE, &start, end.as_deref(), READ_BATCH)?;
+                let next = records.get(READ_BATCH - 1).map(|(last, _)| successor(&last.user_bytes()));
+                for (key, record) in records {
+                    let found = LoadedSubscription::decode(view, key, &record)?;
+                    if path.leads_to(view, &found)? {
+                        let admission = found.admission(view, &needed)?;
+                        let greatest = subscribers.entry(found.subscription.mailbox).or_insert(admission);
+                        *greatest = admission.max(*greatest);
+                    }
+                }
+                let Some(next) = next else { break };
+                start = next;
+            }
         }
     }
     Ok(subscribers)
@@ -290,17 +360,13 @@ fn candidate_patterns(view: &View, subject: &str) -> Result<Vec<String>> {
                     continue;
                 }
                 let longer = format!("{prefix}{next}{SEPARATOR}");
-                if !with_prefix(view, &longer, 1)?.is_empty() {
+                if !view.records(SCOPE, longer.as_bytes(), prefix_end(longer.as_bytes()).as_deref(), 1)?.is_empty() {
                     prefixes.push(longer);
                 }
             }
         }
     }
     Ok(patterns)
-}
-
-fn with_prefix(view: &View, prefix: &str, limit: usize) -> Result<Vec<(Key, Record)>> {
-    view.records(SCOPE, prefix.as_bytes(), prefix_end(prefix.as_bytes()).as_deref(), limit)
 }
 
 /// A request for a page of subscriptions, ordered by mailbox and subject.
@@ -391,7 +457,7 @@ mod tests {
                 pairs.put(write);
                 expected.extend(matches(&pattern, &subject).then_some(subscription.mailbox));
             }
-            let found = subscribers(&pairs.view(1), &subject.join(".")).unwrap();
+            let found = subscribers(&pairs.view(1), None, &subject.join(".")).unwrap();
             prop_assert!(found.keys().eq(&expected), "{found:?} instead of {expected:?}");
         }
     }

@@ -1,11 +1,10 @@
 //! `/metrics`: everything that a node counts and measures, in Prometheus' text format. `docs/guides/monitoring.md` explains the metrics;
 //! the dashboard in `docs/grafana.json` shows them.
 
+mod mail;
+
 use meshstore_api::model::health::{Health, MeshHealth, NodeState};
-use meshstore_domain::{
-    mesh::mailbox,
-    presence::{health::Observer, meshes::Meshes},
-};
+use meshstore_domain::presence::{health::Observer, meshes::Meshes};
 use meshstore_node::{Counts, Node, Status, WatchCounts};
 use meshstore_platform::metrics::{Text, resident_bytes};
 
@@ -23,7 +22,7 @@ pub(super) fn text(node: &Node, MetricSources { calls, backups }: &MetricSources
     write_members(&status, &mut text);
     write_reads(node, &counts, &mut text);
     write_watches(node, &mut text);
-    write_mailboxes(node, &mut text);
+    mail::write(node, &mut text);
     write_meshes(node, &mut text);
     write_backups(node, backups, &mut text);
     write_erasure(node, &status, &mut text);
@@ -205,47 +204,7 @@ fn write_watches(node: &Node, text: &mut Text) {
     counters(text, totals);
 }
 
-/// Totals only: the names of mailboxes are user data, and their cardinality is unbounded.
-fn write_mailboxes(node: &Node, text: &mut Text) {
-    let totals = blocking(|| mailbox::status::totals(&node.local_view()?, services::mailbox::now(node), |_| true));
-    let totals = totals.ok().flatten().unwrap_or_default();
-    text.head("mailbox_messages", "gauge", "Messages in all mailboxes, by their state.");
-    let by_state = [
-        ("ready", totals.ready),
-        ("claimed", totals.claimed),
-        ("delayed", totals.delayed),
-        ("dead", totals.dead_letters),
-    ];
-    for (state, count) in by_state {
-        text.value("mailbox_messages", &format!("state=\"{state}\""), count);
-    }
-    let rows = [
-        ("mailboxes", "Mailboxes that have messages.", totals.mailboxes),
-        ("mailbox_max_depth", "The most messages in one mailbox, without dead letters.", totals.max_depth),
-    ];
-    gauges(text, rows);
-    text.seconds(
-        "mailbox_oldest_age_seconds",
-        "How long ago the oldest ready or claimed message arrived.",
-        totals.oldest_age_ms,
-    );
-    let rows = [
-        ("mailbox_dropped_total", "Messages deleted because their mailbox was full.", totals.discarded.dropped),
-        (
-            "mailbox_expired_total",
-            "Messages deleted because they expired or exceeded a maximum age.",
-            totals.discarded.expired,
-        ),
-        (
-            "mailbox_missed_total",
-            "Publications not stored for a subscriber because its mailbox was full.",
-            totals.discarded.missed,
-        ),
-    ];
-    counters(text, rows);
-}
-
-/// Totals only, as for mailboxes.
+/// Totals only.
 fn write_meshes(node: &Node, text: &mut Text) {
     let observer = Observer { wall_ms: node.wall_ms() };
     let read = || -> meshstore_api::Result<Vec<MeshHealth>> {

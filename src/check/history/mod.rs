@@ -11,8 +11,8 @@
 //! `journal` (transactions over several kinds of records), `topology` (changes and their stored history), `query`
 //! (index queries compared with full scans), `watch` (events of watchers), `lease` (leases and their keys), `lock`
 //! (fencing tokens), `jobs` (a queue with unique numbers), `constraints` (references between documents), `past`
-//! (historical reads), `presence` (processes that replace each other), `topics` (publications and ordering keys). A
-//! checker that gives up returns [`Verdict::Unknown`], which counts as a failure.
+//! (historical reads), `presence` (processes that replace each other), `topics` (publications and ordering keys),
+//! `meshes` (the fate of mail while meshes change). A checker that gives up returns [`Verdict::Unknown`], which counts as a failure.
 
 pub mod append;
 pub mod bank;
@@ -26,6 +26,7 @@ pub mod lease;
 pub mod linearizable;
 pub mod lock;
 pub mod mailbox;
+pub mod meshes;
 pub mod messages;
 pub mod past;
 pub mod presence;

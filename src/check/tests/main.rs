@@ -27,6 +27,7 @@ mod jobs;
 mod journal;
 mod leases;
 mod mailboxes;
+mod meshes;
 mod messages;
 mod numbers;
 mod presence;

@@ -17,6 +17,7 @@ mod journal;
 mod lease;
 mod lock;
 mod mailbox;
+mod meshes;
 mod messages;
 mod past;
 mod presence;
@@ -230,6 +231,7 @@ pub fn all() -> Vec<Arc<dyn Workload>> {
         Arc::<past::Past>::default(),
         Arc::<topics::Topics>::default(),
         Arc::new(append::Append::new(append::Kind::Indexed)),
+        Arc::<meshes::Meshes>::default(),
     ]
 }
 

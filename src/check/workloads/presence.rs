@@ -18,7 +18,7 @@ use crate::history::{
     presence::{self, Call, Reply, low_bits},
 };
 
-/// The author of the change that creates the mesh. Other workloads use it to distinguish that change from their own.
+/// The author of changes to meshes with engines. The workload `topology` uses it to distinguish them from its own.
 pub(super) const AUTHOR: &str = "presence";
 const MESH: &str = "engines";
 const NODES: u64 = 2;

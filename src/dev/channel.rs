@@ -15,6 +15,8 @@ pub struct NodeFaults {
     pub peers: BTreeMap<String, Link>,
     /// The link to its clients.
     pub clients: Link,
+    /// The links to single clients, by their process ids. They replace `clients`.
+    pub processes: BTreeMap<u32, Link>,
     /// How far its wall clock is ahead.
     pub skew_ms: i64,
     /// The drift of its wall clock.

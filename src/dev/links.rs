@@ -14,6 +14,8 @@ pub enum Party {
     Node(u64),
     /// All clients.
     Clients,
+    /// The clients in the process with this id, and in its descendants.
+    Process(u32),
 }
 
 /// The faults of the network. They are cumulative.
@@ -41,8 +43,8 @@ impl Limits {
     }
 
     fn between(&self, node: u64, other: Party) -> Option<u64> {
-        let own = self.of(Party::Node(node)).filter(|_| other != Party::Clients);
-        own.into_iter().chain(self.of(other)).min()
+        let shared = if let Party::Node(_) = other { Party::Node(node) } else { Party::Clients };
+        self.of(shared).into_iter().chain(self.of(other)).min()
     }
 }
 
@@ -102,9 +104,18 @@ impl Links {
         self.cuts.iter().copied()
     }
 
+    /// The ids of the processes that a fault names.
+    pub(crate) fn processes(&self) -> BTreeSet<u32> {
+        let limited = self.bits_per_second.0.keys().chain(self.max_packet_bytes.0.keys()).copied();
+        let parties = self.cuts().flat_map(<[Party; 2]>::from).chain(limited);
+        parties.filter_map(|party| if let Party::Process(pid) = party { Some(pid) } else { None }).collect()
+    }
+
     /// Writes a node's links into its faults. `peers` has the peer address of each node.
     pub fn apply(&self, node: u64, peers: &BTreeMap<u64, String>, faults: &mut NodeFaults) {
         faults.clients = self.link(node, Party::Clients);
+        faults.processes =
+            self.processes().into_iter().map(|pid| (pid, self.link(node, Party::Process(pid)))).collect();
         faults.peers = peers.iter().map(|(id, address)| (address.clone(), self.link(node, Party::Node(*id)))).collect();
     }
 
@@ -116,13 +127,13 @@ impl Links {
 
     /// The link between a node and another party.
     pub fn link(&self, node: u64, other: Party) -> Link {
-        let delay_of_other = match other {
-            Party::Node(other) => self.delays.get(&other),
-            Party::Clients => None,
+        let (delay_of_other, group) = match other {
+            Party::Node(id) => (self.delays.get(&id), other),
+            Party::Clients | Party::Process(_) => (None, Party::Clients),
         };
         Link {
-            cannot_send: self.cuts.contains(&(Party::Node(node), other)),
-            cannot_receive: self.cuts.contains(&(other, Party::Node(node))),
+            cannot_send: [other, group].iter().any(|to| self.cuts.contains(&(Party::Node(node), *to))),
+            cannot_receive: [other, group].iter().any(|from| self.cuts.contains(&(*from, Party::Node(node)))),
             delay: self.delays.get(&node).max(delay_of_other).copied().unwrap_or_default(),
             bits_per_second: self.bits_per_second.between(node, other),
             max_packet_bytes: self.max_packet_bytes.between(node, other),

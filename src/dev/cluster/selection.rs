@@ -1,6 +1,8 @@
 //! Resolves node selectors like `leader` or `1,3`, and formats lists of nodes.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, fmt::Display, time::Duration};
+
+use meshstore_platform::os::{self, Ports};
 
 use super::Supervisor;
 use crate::{Error, Party, Result};
@@ -25,8 +27,8 @@ impl Supervisor {
     /// Resolves a selector list to node ids.
     pub(super) async fn select(&self, list: &str) -> Result<Vec<u64>> {
         let parties = self.select_groups(&[list.to_owned()]).await?.concat();
-        if parties.contains(&Party::Clients) {
-            return Err(Error::Invalid("only a partition, throttle or drop-packets can name the clients".into()));
+        if ids_of(&parties).len() < parties.len() {
+            return Err(Error::Invalid("only a partition, throttle or drop-packets can name clients".into()));
         }
         Ok(ids_of(&parties))
     }
@@ -41,6 +43,9 @@ impl Supervisor {
         let followers: Vec<u64> = all.iter().copied().filter(|id| Some(*id) != leader).collect();
         let follows = |id: &u64| state.reaches_majority(*id);
         let resolve = |word: &str| {
+            if let Some(pid) = word.strip_prefix("pid:") {
+                return Ok(vec![process(pid)?]);
+            }
             let ids = match word {
                 "clients" => return Ok(vec![Party::Clients]),
                 "all" => all.clone(),
@@ -68,6 +73,14 @@ impl Supervisor {
     }
 }
 
+/// Errors: `Invalid` unless the process runs, and its connections can be found.
+fn process(pid: &str) -> Result<Party> {
+    let invalid = |problem: &dyn Display| Error::Invalid(format!("pid:{pid} names no process of yours: {problem}"));
+    let pid = pid.parse().map_err(|error| invalid(&error))?;
+    os::has_connection(pid, Ports::default()).map_err(|error| invalid(&error))?;
+    Ok(Party::Process(pid))
+}
+
 fn words(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim)
 }
@@ -87,9 +100,12 @@ pub(super) fn format_nodes(ids: &[u64]) -> String {
 }
 
 pub(super) fn format_parties(parties: &[Party]) -> String {
-    match (ids_of(parties).as_slice(), parties.contains(&Party::Clients)) {
-        ([], _) => "the clients".into(),
-        (ids, true) => format!("{} and the clients", format_nodes(ids)),
-        (ids, false) => format_nodes(ids),
-    }
+    let ids = ids_of(parties);
+    let clients = parties.iter().filter_map(|party| match party {
+        Party::Node(_) => None,
+        Party::Clients => Some("the clients".into()),
+        Party::Process(pid) => Some(format!("process {pid}")),
+    });
+    let names: Vec<String> = (!ids.is_empty()).then(|| format_nodes(&ids)).into_iter().chain(clients).collect();
+    names.join(" and ")
 }

@@ -56,6 +56,7 @@ impl Supervisor {
 fn partition_faults(state: &State, id: u64) -> Vec<String> {
     let describe = |phrase: &str, cannot_send: bool, cannot_receive: bool| {
         let mut others = [parties_of(&state.ids()), vec![Party::Clients]].concat();
+        others.extend(state.links.processes().into_iter().map(Party::Process));
         others.retain(|other| {
             let link = state.links.link(id, *other);
             link.cannot_send == cannot_send && link.cannot_receive == cannot_receive
@@ -74,7 +75,10 @@ fn partition_faults(state: &State, id: u64) -> Vec<String> {
 
 fn link_limits(state: &State, id: u64) -> Vec<String> {
     let mut limits = Vec::new();
-    for (party, suffix) in [(Party::Node(id), ""), (Party::Clients, " to clients")] {
+    let processes = state.links.processes().into_iter().map(|pid| (Party::Process(pid), format!(" to process {pid}")));
+    for (party, suffix) in
+        [(Party::Node(id), String::new()), (Party::Clients, " to clients".into())].into_iter().chain(processes)
+    {
         let bandwidth = state.links.bits_per_second.of(party);
         limits.extend(bandwidth.map(|bits_per_second| format!("bandwidth {}{suffix}", rate(bits_per_second))));
         limits.extend(

@@ -19,6 +19,7 @@ use futures_util::future::BoxFuture;
 use meshstore_platform::{
     Net,
     net::{Io, Listener},
+    os::{self, Ports},
 };
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, duplex, split},
@@ -105,7 +106,12 @@ struct ClientListener {
 
 impl Listener for ClientListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Io>> {
-        Box::pin(async move { Ok(self.route.clone().wrap(self.real.accept().await?)) })
+        Box::pin(async move {
+            let real = self.real.accept().await?;
+            let addresses = real.remote_address().zip(real.local_address());
+            let ports = addresses.map(|(client, node)| Ports { client: client.port(), server: node.port() });
+            Ok(Route { ports, ..self.route.clone() }.wrap(real))
+        })
     }
 
     fn local_address(&self) -> io::Result<SocketAddr> {
@@ -134,6 +140,10 @@ struct Route {
     peer: Option<String>,
     /// Shared by all connections of the link.
     busy_until: Arc<Mutex<BusyUntil>>,
+    /// Those of a client's connection.
+    ports: Option<Ports>,
+    /// Whether each process that a fault has named owns the connection.
+    owners: BTreeMap<u32, bool>,
 }
 
 /// When each direction of a throttled link will have transmitted all queued bytes.
@@ -145,7 +155,8 @@ struct BusyUntil {
 impl Route {
     fn new(orders: Orders, peer: Option<String>) -> Self {
         let now = Instant::now();
-        Self { orders, peer, busy_until: Arc::new(Mutex::new(BusyUntil { outgoing: now, incoming: now })) }
+        let busy_until = Arc::new(Mutex::new(BusyUntil { outgoing: now, incoming: now }));
+        Self { orders, peer, busy_until, ports: None, owners: BTreeMap::new() }
     }
 
     /// Wraps a connection so that its traffic is subject to this route's faults.
@@ -262,7 +273,16 @@ impl Route {
 
     fn link(&mut self) -> Link {
         let faults = &self.orders.borrow_and_update().faults;
-        self.peer.as_ref().map_or(faults.clients, |peer| faults.peers.get(peer).copied().unwrap_or_default())
+        if let Some(peer) = &self.peer {
+            return faults.peers.get(peer).copied().unwrap_or_default();
+        }
+        let mut owns = |pid| {
+            *self
+                .owners
+                .entry(pid)
+                .or_insert_with(|| self.ports.is_some_and(|ports| os::has_connection(pid, ports).unwrap_or(false)))
+        };
+        faults.processes.iter().find(|(pid, _)| owns(**pid)).map_or(faults.clients, |(_, link)| *link)
     }
 }
 

@@ -16,6 +16,7 @@ use rustix::{
     process::{DumpableBehavior, Signal, set_dumpable_behavior, set_parent_process_death_signal},
 };
 
+pub(super) use super::sockets::has_connection;
 use super::{FileSystem, MemoryLimit, cgroup};
 
 pub(super) const URL_OPENER: &str = "xdg-open";

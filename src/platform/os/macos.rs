@@ -14,7 +14,7 @@ use rustix::{
     io::Errno,
 };
 
-use super::{FileSystem, MemoryLimit, orphans};
+use super::{FileSystem, MemoryLimit, Ports, orphans};
 
 pub(super) const URL_OPENER: &str = "open";
 
@@ -74,6 +74,10 @@ pub(super) fn restart_path() -> io::Result<PathBuf> {
 
 pub(super) fn die_with_parent() -> io::Result<()> {
     orphans::kill_when_orphaned(process::id(), parent_id())
+}
+
+pub(super) fn has_connection(_pid: u32, _ports: Ports) -> io::Result<bool> {
+    Err(io::Error::new(io::ErrorKind::Unsupported, "only Linux shows the connections of a process"))
 }
 
 pub(super) fn abstract_socket(_name: &[u8]) -> io::Result<SocketAddr> {

@@ -17,6 +17,8 @@ mod linux;
 mod macos;
 #[cfg(any(target_os = "macos", test))]
 mod orphans;
+#[cfg(target_os = "linux")]
+mod sockets;
 
 #[cfg(not(any(target_os = "linux", target_os = "macos")))]
 compile_error!(
@@ -147,6 +149,22 @@ pub fn restart_path() -> io::Result<PathBuf> {
 /// main thread. On macOS a helper process checks four times per second.
 pub fn die_with_parent() -> io::Result<()> {
     system::die_with_parent()
+}
+
+/// The ports of a TCP connection, which identify it if both ends are on this machine.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Ports {
+    /// That of the end that has connected.
+    pub client: u16,
+    /// That of the end that has listened.
+    pub server: u16,
+}
+
+/// Whether the client's end of a connection belongs to this process, or to one that it has started.
+///
+/// Errors: there is no such process, or it is another user's; `Unsupported` on macOS.
+pub fn has_connection(pid: u32, ports: Ports) -> io::Result<bool> {
+    system::has_connection(pid, ports)
 }
 
 /// The address of a Unix socket that has a name but no file.

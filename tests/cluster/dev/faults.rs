@@ -5,6 +5,7 @@ use std::{
     collections::BTreeSet,
     io::{Read, Write},
     net::TcpStream,
+    process::Stdio,
     time::Duration,
 };
 
@@ -15,7 +16,7 @@ use meshstore::{
 };
 use meshstore_api::model::document::{FindAndUpdate, Modification};
 use meshstore_platform::{Clock, clock::RealClock};
-use meshstore_test_support::processes::{run, until};
+use meshstore_test_support::processes::{binary, run, until};
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use serde_json::json;
 
@@ -76,6 +77,29 @@ async fn a_partition_outlasts_a_restart() {
     assert!(hasty(&alone).state().get("key").await.is_err());
     cluster.heal();
     alone.state().get("key").await.unwrap();
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_partition_cuts_off_a_single_client() {
+    let cluster = start(&[]);
+    let state = patient(&cluster).state();
+    // A shell's child makes the connection, and only once it has been cut off.
+    let mut site = std::process::Command::new("sh");
+    site.args(["-c", r#"read go; "$0" --timeout 60s state put site back; exit $?"#]).arg(binary());
+    site.env("MESHSTORE_ENDPOINTS", cluster.endpoints().join(",")).stdin(Stdio::piped()).stdout(Stdio::null());
+    let mut site = site.spawn().unwrap();
+    cluster.partition(format!("pid:{}", site.id()));
+    assert_eq!(status(&cluster)["nodes"][0]["faults"], json!([format!("cut off from process {}", site.id())]));
+    writeln!(site.stdin.take().unwrap()).unwrap();
+
+    for number in 0..200 {
+        state.put("others", number.to_string()).await.unwrap();
+    }
+    assert!(matches!(state.get("site").await, Err(Error::NotFound { .. })));
+    cluster.heal();
+    assert!(site.wait().unwrap().success());
+    assert_eq!(state.get("site").await.unwrap().value, "back");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -138,6 +138,7 @@ fn invalid_input_is_refused_and_changes_nothing() {
         ("drop-packets all --larger-than 10", "from 256 to 9000"),
         ("shrink-disk all --free-mib 99999999999999999", "at most 1048576 MiB"),
         ("chaos --outage 2h", "from 1s to 1h"),
+        ("partition pid:0", "names no process"),
         ("partition all", "nobody is on the other side"),
         ("partition 1,2 2,3", "overlap"),
         ("partition 1 2 3 --one-way", "at most two groups"),

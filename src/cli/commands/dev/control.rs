@@ -26,10 +26,10 @@ pub(super) enum Command {
         after_help = "One group is cut off from all other nodes. Several are cut off from each other, and a node in no group \
         reaches them all. A cut link is silent; what was sent arrives when it is healed.\n\nExamples:\n  \
         meshstore dev partition leader\n  meshstore dev partition 1,2 3,4,5\n  meshstore dev partition followers leader --one-way\n  \
-        meshstore dev partition clients leader\n  meshstore dev partition ring"
+        meshstore dev partition clients leader\n  meshstore dev partition pid:4711\n  meshstore dev partition ring"
     )]
     Partition {
-        /// Ids, leader, follower, followers, all or clients, separated by commas. Or one shape: halves, bridge or ring
+        /// Ids, leader, follower, followers, all, clients, or pid:ID for one client, separated by commas. Or one shape: halves, bridge or ring
         #[arg(value_name = "GROUP", required = true)]
         groups: Vec<String>,
         /// Cut only what the first group sends

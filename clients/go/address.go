@@ -1,56 +1,25 @@
 package meshstore
 
 import (
-	"context"
 	"errors"
 
 	pb "meshstore/meshstorev1"
 )
 
-// qualifiedAddress is the address of a node whose name was taken by a node of another mesh. Every other node's address is its name.
+// qualifiedAddress names a node from anywhere. It is also the address of a node whose name another mailbox had first.
 func qualifiedAddress(mesh, node string) string { return mesh + "/" + node }
 
-// addressOf resolves a receiver name to an address within a mesh, which may be "". It is used for calls in which the server cannot
-// resolve the name.
-func (c *Client) addressOf(ctx context.Context, mesh, receiver string) (string, error) {
-	if mesh == "" || receiver == "" {
-		return receiver, nil
-	}
-	qualified := qualifiedAddress(mesh, receiver)
-	inMesh, err := c.nodeIDAt(ctx, qualified)
-	if err != nil || inMesh == "" {
-		return receiver, err
-	}
-	owner, err := c.nodeIDAt(ctx, receiver)
-	if err != nil || owner == inMesh {
-		return receiver, err
-	}
-	return qualified, nil
-}
-
-// nodeIDAt returns "" if there is no such node.
-func (c *Client) nodeIDAt(ctx context.Context, address string) (string, error) {
-	outside := c.WithRead(Linearizable())
-	outside.transaction = nil
-	shown, err := pb.NewTopologyClient(outside).ShowNode(ctx, &pb.ShowNodeRequest{NodeName: address})
-	// ErrInvalidArgument means that the name is too long, so no node has it.
-	if errors.Is(err, ErrNotFound) || errors.Is(err, ErrInvalidArgument) {
-		return "", nil
-	}
-	return shown.GetNode().GetNodeId(), err
-}
-
-// joinByAddress joins under the node's name, or else under its qualified address. It returns the address that succeeded.
+// joinByAddress joins under the node's name, or else under its qualified address. It returns the node's address.
 func joinByAddress(mesh, node string, join func(address string) (*pb.JoinPresenceResponse, error)) (*pb.JoinPresenceResponse, string, error) {
 	joined, byName := join(node)
 	if !isWrongAddress(byName) {
-		return joined, node, byName
+		return joined, joinedAddress(joined, node), byName
 	}
 	qualified := qualifiedAddress(mesh, node)
 	joined, err := join(qualified)
 	switch {
 	case err == nil:
-		return joined, qualified, nil
+		return joined, joinedAddress(joined, qualified), nil
 	case errors.Is(err, ErrInvalidArgument) && asError(err).Field == "node":
 		return nil, "", byName
 	case !isWrongAddress(err):
@@ -61,6 +30,13 @@ func joinByAddress(mesh, node string, join func(address string) (*pb.JoinPresenc
 		return nil, "", &both
 	}
 	return nil, "", byName
+}
+
+func joinedAddress(joined *pb.JoinPresenceResponse, requested string) string {
+	if joined.GetAddress() == "" {
+		return requested
+	}
+	return joined.Address
 }
 
 func isWrongAddress(err error) bool {

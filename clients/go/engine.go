@@ -249,7 +249,7 @@ func (e *Engine) Mailbox() *Mailbox { return e.mailbox }
 func (e *Engine) Receive(ctx context.Context) (*Delivery, error) { return e.mailbox.Receive(ctx) }
 
 // Send puts a message from this node into the mailbox of another; see Client.Send. If the receiver is the name of a node of
-// this mesh, that node gets it, even if another mesh has a node with the same name.
+// this mesh, that node gets it. Name a node of another mesh as MESH/NAME.
 func (e *Engine) Send(ctx context.Context, to string, content []byte) (Receipt, error) {
 	receipt, err := e.client.Send(ctx, Message{From: e.address, To: to, Content: content})
 	return receipt, e.explain(err)

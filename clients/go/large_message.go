@@ -31,17 +31,15 @@ func (c *Client) newTransfer(ctx context.Context, path string, size int) (*call,
 	return c.newCall(ctx, method, clamp(c.deadline+time.Duration(size>>20)*timePerMiB, 0, maxDeadline))
 }
 
-// upload stores a message in chunks. It becomes visible atomically.
-func (c *Client) upload(ctx context.Context, message *pb.Message) (uint64, error) {
-	content := message.Content
-	message.Content = nil
+// upload stores the message of a header, with its content in chunks. It becomes visible atomically.
+func (c *Client) upload(ctx context.Context, header *pb.LargeMessageHeader, content []byte) (uint64, error) {
 	if len(content) > maxMessageBytes {
 		return 0, invalid("content", "must have at most 64 MiB, has %d bytes", len(content))
 	}
 	if c.transaction != nil {
 		return 0, invalid("content", "must have at most 1 MiB in a transaction, has %d bytes; store the message outside", len(content))
 	}
-	if _, err := proto.Marshal(message); err != nil {
+	if _, err := proto.Marshal(header); err != nil {
 		return 0, invalid("message", "ID, From, To and the envelope must be UTF-8")
 	}
 	call, err := c.newTransfer(ctx, "/meshstore.v1.Mesh/StoreLargeMessage", len(content))
@@ -59,7 +57,7 @@ func (c *Client) upload(ctx context.Context, message *pb.Message) (uint64, error
 		}
 		defer stream.cancel()
 		sendChunks(stream, content, &pb.LargeMessageHeader{
-			Attempt: attempt, Message: message, Size: uint64(len(content)),
+			Attempt: attempt, Message: header.Message, Mail: header.Mail, Size: uint64(len(content)),
 			Chunks: uint32((len(content) + chunkBytes - 1) / chunkBytes), Crc32C: &checksum,
 		})
 		cause := stream.RecvMsg(&written)

@@ -18,19 +18,19 @@ type Receipt struct {
 	Duplicate bool
 	// Subscribers is the number of mailboxes that got a publication.
 	Subscribers int
-	// Missed is the number of subscribers that did not get it because their mailboxes were full.
+	// Missed is the number of subscribers that did not get it because their mailboxes were full, or their nodes were removed.
 	Missed int
 }
 
 // Send puts a message into the mailbox of its receiver, or publishes it, and applies the ops in the same transaction. An empty ID is
 // replaced by a new one, and a Timestamp of 0 by the milliseconds since 1970.
 //
-// The content is limited to 1 MiB, or to 64 MiB for a message without delivery options and ops that is not a publication.
+// The content is limited to 1 MiB, or to 64 MiB for a message without DedupKey and ops that is not a publication.
 //
 // Errors, after which nothing is changed: ErrFull if the mailbox is full and refuses senders; ErrConditionFailed; ErrAlreadyExists if
 // the ID is that of a message between two other parties.
 func (c *Client) Send(ctx context.Context, message Message, ops ...Op) (Receipt, error) {
-	if len(message.Content) > maxValueBytes && !message.hasDeliveryOptions() && message.Envelope.Subject == "" && len(ops) == 0 {
+	if len(message.Content) > maxValueBytes && message.DedupKey == "" && message.Envelope.Subject == "" && len(ops) == 0 {
 		return c.sendLarge(ctx, message)
 	}
 	receipts, err := c.send(ctx, append([]Op{SendOp(message)}, ops...))
@@ -65,7 +65,7 @@ func SendOp(message Message) Op {
 func (m Message) mail() (*pb.Mail, error) {
 	if len(m.Content) > maxValueBytes {
 		return nil, invalid("Content", "must have at most 1 MiB, has %d bytes; send larger content by itself, to one receiver, "+
-			"without delivery options", len(m.Content))
+			"without a DedupKey", len(m.Content))
 	}
 	message, err := m.proto()
 	if err != nil {
@@ -86,13 +86,16 @@ func (m Message) mail() (*pb.Mail, error) {
 }
 
 func (c *Client) sendLarge(ctx context.Context, message Message) (Receipt, error) {
-	address, err := c.addressOf(ctx, c.mesh, message.To)
-	if err != nil {
-		return Receipt{}, c.failedWrite(err)
-	}
+	content := message.Content
 	message = message.completed()
-	message.To = address
-	_, err = c.StoreMessage(ctx, message)
+	message.Content = nil
+	mail, err := message.mail()
+	if err == nil {
+		mail.Message.Envelope = mail.Envelope
+		sending := &pb.LargeMail{Message: mail.Message, DelayMs: mail.DelayMs, TtlMs: mail.TtlMs, Service: mail.Service, Mesh: c.mesh}
+		_, err = c.upload(ctx, &pb.LargeMessageHeader{Mail: sending}, content)
+	}
+	err = c.failedWrite(err)
 	return convertOrFail(message.ID, err, func(id string) Receipt { return Receipt{ID: id} })
 }
 

@@ -178,7 +178,7 @@ func TestBadMailGetsAClearError(t *testing.T) {
 	for part, err := range map[string]error{
 		"Delay":        send(meshstore.Message{Delay: -1}),
 		"TTL":          send(meshstore.Message{TTL: -1}),
-		"1 MiB":        send(meshstore.Message{Content: make([]byte, 1<<20+1), TTL: time.Hour}),
+		"1 MiB":        send(meshstore.Message{Content: make([]byte, 1<<20+1), DedupKey: "k"}),
 		"HopLimit":     send(meshstore.Message{Envelope: meshstore.Envelope{HopLimit: -1}}),
 		"Expires":      send(meshstore.Message{Envelope: meshstore.Envelope{Expires: time.Unix(0, 0)}}),
 		"ordering_key": send(meshstore.Message{Envelope: meshstore.Envelope{OrderingKey: strings.Repeat("k", 256)}}),

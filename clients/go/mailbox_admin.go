@@ -159,6 +159,15 @@ func (m *Mailbox) Redrive(ctx context.Context, ids ...string) error {
 	return m.engine.explain(err)
 }
 
+// RedriveTo is like Redrive, to the end of another mailbox. The messages keep their IDs and origins.
+func (m *Mailbox) RedriveTo(ctx context.Context, to string, ids ...string) error {
+	if len(ids) == 0 {
+		return nil
+	}
+	_, err := pb.NewMailboxClient(m.client).RedriveTo(ctx, &pb.RedriveToRequest{Mailbox: m.name, Ids: ids, To: to})
+	return m.engine.explain(err)
+}
+
 // RedriveAll puts all dead letters back into the queue, and returns how many it has put back, even after an error.
 func (m *Mailbox) RedriveAll(ctx context.Context) (int, error) {
 	// Stop at the initial count, since consumers may reject the messages again as fast as they come back.

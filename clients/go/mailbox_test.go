@@ -126,11 +126,19 @@ func TestDeadLettersAndFullMailboxes(t *testing.T) {
 	letters := Must(mailbox.DeadLetters(ctx, 0))(t)
 	Equal(t, []any{len(letters), string(letters[0].Content), letters[0].Count, letters[1].Reason}, []any{2, "fails", 2, "cannot be read"})
 
+	fate := Must(client.TraceMessage(ctx, letters[1].ID))(t).Fates[0]
+	Equal(t, []string{fate.State, fate.Mailbox, fate.LastError}, []string{"dead", "a", "cannot be read"})
+
 	Check(t, mailbox.Redrive(ctx))
 	Check(t, mailbox.Redrive(ctx, letters[1].ID))
 	Equal(t, Must(mailbox.Status(ctx))(t).DeadLetters, 1)
 	Equal(t, Must(mailbox.RedriveAll(ctx))(t), 1)
-	Equal(t, contentsOf(Must(mailbox.TryReceive(ctx, 10))(t)), []string{"fails", "wrong"})
+	deliveries := Must(mailbox.TryReceive(ctx, 10))(t)
+	Equal(t, contentsOf(deliveries), []string{"fails", "wrong"})
+
+	Check(t, deliveries[0].Reject(ctx, "for a person"))
+	Check(t, mailbox.RedriveTo(ctx, "review", deliveries[0].ID))
+	Equal(t, contentsOf(Must(client.Mailbox("review").TryReceive(ctx, 10))(t)), []string{"fails"})
 }
 
 func TestAKeyPreventsDuplicatesAfterConsumption(t *testing.T) {

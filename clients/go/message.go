@@ -107,7 +107,8 @@ func (c *Client) StoreMessage(ctx context.Context, message Message) (revision ui
 		return 0, c.failedWrite(err)
 	}
 	if len(message.Content) > maxValueBytes {
-		revision, err = c.upload(ctx, converted)
+		converted.Content = nil
+		revision, err = c.upload(ctx, &pb.LargeMessageHeader{Message: converted}, message.Content)
 		return revision, c.failedWrite(err)
 	}
 	written, err := pb.NewMeshClient(c).StoreMessage(ctx, &pb.StoreMessageRequest{Message: converted})

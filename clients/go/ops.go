@@ -4,8 +4,6 @@ import (
 	"context"
 	"reflect"
 
-	"google.golang.org/protobuf/proto"
-
 	pb "meshstore/meshstorev1"
 )
 
@@ -77,6 +75,9 @@ func (t Table) recordID(key string) *pb.RecordId {
 	}
 }
 
+// meshOfEachSender is the mesh of a transaction whose mail comes from several.
+const meshOfEachSender = "*"
+
 // transaction is a list of Ops, sorted by kind.
 type transaction struct {
 	changes    []*pb.Change
@@ -88,7 +89,6 @@ type transaction struct {
 
 func (c *Client) sortOps(ctx context.Context, ops []Op) (transaction, error) {
 	var sorted transaction
-	var meshes []string
 	for i, op := range ops {
 		if op.prepare != nil {
 			op = op.prepare(ctx)
@@ -104,43 +104,15 @@ func (c *Client) sortOps(ctx context.Context, ops []Op) (transaction, error) {
 			if op.mesh == "" {
 				op.mesh = c.mesh
 			}
-			sorted.mail = append(sorted.mail, op.mail)
-			meshes = append(meshes, op.mesh)
+			if len(sorted.mail) > 0 && op.mesh != sorted.mesh {
+				op.mesh = meshOfEachSender
+			}
+			sorted.mail, sorted.mesh = append(sorted.mail, op.mail), op.mesh
 		default:
 			return sorted, invalid("ops", "number %d is empty; make it with PutOp, SendOp or the like", i)
 		}
 	}
-	err := c.resolveReceivers(ctx, &sorted, meshes)
-	return sorted, err
-}
-
-// resolveReceivers resolves the receiver of sorted.mail[i] in meshes[i]. If all meshes are the same, it leaves that to the server.
-// Otherwise it looks up the addresses itself, since a request can name only one mesh.
-func (c *Client) resolveReceivers(ctx context.Context, sorted *transaction, meshes []string) error {
-	if len(meshes) > 0 && allEqual(meshes) {
-		sorted.mesh = meshes[0]
-		return nil
-	}
-	for i, mail := range sorted.mail {
-		address, err := c.addressOf(ctx, meshes[i], mail.Message.To)
-		if err != nil {
-			return err
-		}
-		if address != mail.Message.To {
-			sorted.mail[i] = proto.Clone(mail).(*pb.Mail)
-			sorted.mail[i].Message.To = address
-		}
-	}
-	return nil
-}
-
-func allEqual(names []string) bool {
-	for _, name := range names {
-		if name != names[0] {
-			return false
-		}
-	}
-	return true
+	return sorted, nil
 }
 
 func (t transaction) commitRequest() *pb.CommitMailRequest {

@@ -90,8 +90,9 @@ func (r *EngineRunner) SetState(state any) error {
 	return nil
 }
 
-// Subscribe subscribes to a subject whenever the engine is present; see Mailbox.Subscribe. If the store refuses the subscription,
-// Run fails at the start, and a running engine is degraded until you Unsubscribe.
+// Subscribe subscribes to a subject; see Mailbox.Subscribe. The subscription outlasts the engine, until the node's next engine starts
+// without it: so declare it before Run. If the store refuses it, Run fails at the start, and a running engine is degraded until you
+// Unsubscribe.
 func (r *EngineRunner) Subscribe(subject string) {
 	r.declare(func(declared *declarations) { declared.subjects = withEntry(declared.subjects, subject, true) })
 }
@@ -155,6 +156,8 @@ type declarationWriter struct {
 	stateJSON string
 	// subjects holds the subscriptions that may exist in the store. The value is true if the subscription is known to exist.
 	subjects map[string]bool
+	// hasListed is set once subjects includes those of earlier engines.
+	hasListed bool
 }
 
 // newDeclarationWriter returns a writer that starts from the declarations that the engine joined with.
@@ -174,17 +177,33 @@ func (w *declarationWriter) writeRecords(ctx context.Context, declared declarati
 	results := []error{w.writeState(ctx, declared.stateJSON)}
 	for _, subject := range sortedKeys(declared.subjects) {
 		if !w.subjects[subject] {
-			err := w.engine.Subscribe(ctx, subject, SubscribeOptions{})
+			err := w.engine.mailbox.putSubscription(ctx, &pb.Subscription{Mailbox: w.engine.address, Subject: subject, Declared: true})
 			w.subjects[subject] = err == nil
 			results = append(results, err)
 		}
 	}
+	results = append(results, w.listEarlier(ctx))
 	for _, subject := range sortedKeys(w.subjects) {
 		if !declared.subjects[subject] {
 			results = append(results, w.unsubscribe(ctx, subject))
 		}
 	}
 	return firstError(results...)
+}
+
+func (w *declarationWriter) listEarlier(ctx context.Context) error {
+	if w.hasListed {
+		return nil
+	}
+	// The token is the revision of the join.
+	stored, err := w.engine.client.WithRead(AtLeast(w.engine.token)).Mailbox(w.engine.address).subscriptions(ctx)
+	for _, subscription := range stored {
+		if subscription.Declared && !w.subjects[subscription.Subject] {
+			w.subjects[subscription.Subject] = false
+		}
+	}
+	w.hasListed = err == nil
+	return err
 }
 
 func firstError(results ...error) error {

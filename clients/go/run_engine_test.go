@@ -207,6 +207,20 @@ func TestAnEngineRejoinsWithWhatItHasDeclared(t *testing.T) {
 	Check(t, a.Ready(ctx))
 }
 
+func TestAnEngineEndsTheSubscriptionsThatOnlyItsPredecessorHasDeclared(t *testing.T) {
+	_, client := single(t)
+	ctx := Context(t)
+	square(t, client)
+	Check(t, client.Mailbox("a").Subscribe(ctx, "manual", meshstore.SubscribeOptions{}))
+	first := startEngine(t, client, "a", meshstore.EngineOptions{})
+	first.Subscribe("old")
+	Check(t, first.Ready(ctx))
+	Equal(t, Must(client.Mailbox("a").Subscriptions(ctx))(t)[1], meshstore.Subscription{Mailbox: "a", Subject: "old", Declared: true})
+
+	Check(t, startEngine(t, client, "a", meshstore.EngineOptions{}).Ready(ctx))
+	Equal(t, Must(client.Mailbox("a").Subscriptions(ctx))(t), []meshstore.Subscription{{Mailbox: "a", Subject: "manual"}})
+}
+
 func TestARunnerStaysInItsMeshWhenItsNameIsTaken(t *testing.T) {
 	_, client := single(t)
 	ctx := Context(t)

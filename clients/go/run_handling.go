@@ -27,7 +27,7 @@ type Handler func(ctx context.Context, delivery *Delivery) error
 type Undeliverable struct {
 	// MessageID, Destination and CorrelationID are those of the message.
 	MessageID, Destination, CorrelationID string
-	// Reason is "expired", "no-such-node" or "hop-limit".
+	// Reason is "expired", "no-such-node", "hop-limit" or "dead-letter".
 	Reason string
 	// Node is the address of the last node that had the message. Unless it has expired, the message is a dead letter there.
 	Node string

@@ -17,11 +17,14 @@ type Subscription struct {
 	Mailbox, Subject string
 	// Lease is the lease with which the subscription ends, or 0 if it is durable.
 	Lease uint64
+	// Declared is set if an EngineRunner has made it.
+	Declared bool
 	SubscribeOptions
 }
 
-// Publish puts a message of up to 1 MiB into each mailbox that subscribes to the subject. To publish with an envelope, or together
-// with other changes, set Envelope.Subject for Send or SendOp.
+// Publish puts a message of up to 1 MiB into each mailbox that subscribes to the subject. What a node publishes reaches the
+// nodes of another mesh only if the subject begins with MESH/. To publish with an envelope, or together with other changes,
+// set Envelope.Subject for Send or SendOp.
 func (c *Client) Publish(ctx context.Context, from, subject string, content []byte) (Receipt, error) {
 	if subject == "" {
 		return Receipt{}, c.failedWrite(invalid("subject", "must not be empty"))
@@ -41,7 +44,10 @@ func (m *Mailbox) subscribe(ctx context.Context, subject string, lease uint64, o
 	if options.MaxPending < 0 {
 		return invalid("MaxPending", "must not be negative, is %d", options.MaxPending)
 	}
-	subscription := &pb.Subscription{Mailbox: m.name, Subject: subject, Lease: lease, MaxPending: uint64(options.MaxPending)}
+	return m.putSubscription(ctx, &pb.Subscription{Mailbox: m.name, Subject: subject, Lease: lease, MaxPending: uint64(options.MaxPending)})
+}
+
+func (m *Mailbox) putSubscription(ctx context.Context, subscription *pb.Subscription) error {
 	_, err := pb.NewMailboxClient(m.client).Subscribe(ctx, &pb.SubscribeRequest{Subscription: subscription})
 	return m.engine.explain(err)
 }
@@ -74,5 +80,5 @@ func (m *Mailbox) subscriptions(ctx context.Context) ([]Subscription, error) {
 
 func subscriptionFrom(listed *pb.Subscription) Subscription {
 	options := SubscribeOptions{MaxPending: int(listed.MaxPending)}
-	return Subscription{Mailbox: listed.Mailbox, Subject: listed.Subject, Lease: listed.Lease, SubscribeOptions: options}
+	return Subscription{listed.Mailbox, listed.Subject, listed.Lease, listed.Declared, options}
 }

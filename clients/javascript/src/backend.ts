@@ -12,6 +12,7 @@ import {
 
 import { refused, Unavailable } from './errors.js';
 import type { Fence } from './generated/meshstore/v1/common_pb.js';
+import type { GetMessageResponse, ReadLargeMessageRequest } from './generated/meshstore/v1/mesh_pb.js';
 import type { WatchRequest, WatchResponse } from './generated/meshstore/v1/watch_pb.js';
 import type { TraceContext } from './trace.js';
 import { abortable, onAbort, throwIfAborted, type Signals } from './waiting.js';
@@ -67,6 +68,9 @@ export interface Backend {
 
   /** Streams `started`, and then each change once and in order, until the signal ends it. Absent without `abilities.watch`. */
   watch?(request: WatchRequest, signal: AbortSignal): AsyncGenerator<WatchResponse, void>;
+
+  /** Reads a message with its content, which has about `size` bytes. Absent without `abilities.mailboxes`. */
+  readLarge?(request: ReadLargeMessageRequest, size: number): Promise<GetMessageResponse>;
 
   /** Called once, when no call is in progress. */
   close(): Promise<void>;

@@ -38,6 +38,7 @@ export type { Lease } from './leases.js';
 export type * from './locks.js';
 export type { ForwardOptions, OutgoingMessage, Publication, PublishOptions, SendOptions, Sent } from './mail.js';
 export type * from './mailbox.js';
+export type { MessageFate, MessageHop, MessageTrace } from './message-trace.js';
 export type { Namespace, WatchKeysOptions } from './namespace.js';
 export type { Namespaces } from './namespaces.js';
 export type { ClusterOptions, Config, DatabaseOptions, Options, Tls, TlsFiles } from './options.js';

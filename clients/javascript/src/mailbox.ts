@@ -48,6 +48,7 @@ import {
   type SendOptions,
   type Sent,
 } from './mail.js';
+import { messageTraceOf, type MessageTrace } from './message-trace.js';
 import { pages, resultsOf } from './pages.js';
 import { BATCH_LIMIT, closable, longPoll, Receiver, type Claim, type Poll } from './receiver.js';
 import {
@@ -75,7 +76,7 @@ export interface Message {
   id: string;
   from: string;
   to: string;
-  /** Absent if the content exceeds 1 MiB. This package can forward such a message, but not send or read one. */
+  /** A delivery always has it. In watches and lists of dead letters, it is absent if it exceeds 1 MiB. */
   content?: Uint8Array;
   /** In whatever unit the sender uses; milliseconds since 1970 if the store has set it. */
   timestamp: bigint;
@@ -133,8 +134,13 @@ export interface AckOptions extends Abortable {
 export interface NackOptions extends Abortable {
   /** Delays redelivery by this many milliseconds. Later messages overtake the delayed ones. */
   delayMs?: number;
-  /** The reason shown for messages that become dead letters. */
+  /** The reason, which is recorded as the last error of the messages. */
   reason?: string;
+}
+
+export interface RedriveOptions extends Abortable {
+  /** The mailbox that gets the messages, with their ids and origins. Default: this one. */
+  to?: string;
 }
 
 export interface SubscribeOptions extends Abortable {
@@ -199,7 +205,7 @@ export interface DiscardedMail {
   dropped: number;
   /** Deleted because of their own `ttlMs`, or the mailbox's `maxAgeMs`. */
   expired: number;
-  /** Publications that were not stored because the mailbox was full. */
+  /** Publications that were not stored because the mailbox was full, or its node was removed. */
   missed: number;
 }
 
@@ -229,15 +235,21 @@ export class Mailboxes {
     this.#scope = scope;
   }
 
-  /** The mailboxes that have messages, ordered by name, at one revision. */
+  /** The mailboxes that have messages or have discarded some, ordered by name, at one revision. */
   list(options: { prefix?: string } & Abortable = {}): Results<MailboxStatus> {
     return resultsOf(() => {
       const { scope, prefix } = this.#scope.forCall(options, { prefix: text });
       return pages(async (page) => {
-        const { mailboxes, nextCursor } = await scope.call(method.list, { prefix, page });
+        const { mailboxes, nextCursor } = await scope.call(method.list, { prefix, page, withDiscards: true });
         return { items: mailboxes.map(statusOf), nextCursor };
       }, scope);
     });
+  }
+
+  /** Where a message is and why, or why it was discarded. For the id of a publication, it shows each copy. */
+  async trace(id: string, options: Abortable = {}): Promise<MessageTrace> {
+    const scope = this.#scope.until(options);
+    return messageTraceOf(await scope.call(method.trace, { id: nonEmptyText(id, 'id') }), scope);
   }
 
   /** Like `Mailbox.configure`, for the common settings that all mailboxes inherit. */
@@ -292,6 +304,8 @@ export class Mailbox implements AsyncIterable<Delivery> {
   /**
    * Sends a message from this mailbox's owner to another mailbox. Throws `QuotaExceeded` if the target is full and
    * refuses senders.
+   *
+   * The content can have 64 MiB, or 1 MiB with a `dedupKey` or in a browser.
    */
   async send(to: string, content: Uint8Array | string, options: SendOptions & Abortable = {}): Promise<Sent> {
     const { scope, ...checked } = this.#scope.forCall(options, SEND);
@@ -472,21 +486,21 @@ export class Mailbox implements AsyncIterable<Delivery> {
   }
 
   /** Puts up to 1,000 dead letters back into the queue, all or none, and returns their number. */
-  async redrive(ids: readonly string[], options: AbortableOrIndex = {}): Promise<number> {
+  async redrive(ids: readonly string[], options: RedriveOptions | number = {}): Promise<number> {
     const checked = listOf(text)(ids, 'ids');
-    const scope = this.#scope.until(options);
-    return checked.length === 0 ? 0 : this.#redrive(checked, scope);
+    const { scope, to } = this.#scope.forCall(typeof options === 'number' ? {} : options, { to: nonEmptyText });
+    return checked.length === 0 ? 0 : this.#redrive(checked, to, scope);
   }
 
   /** Puts all dead letters back, in as many transactions as that takes, and returns their number. */
-  async redriveAll(options: Abortable = {}): Promise<number> {
-    const scope = this.#scope.until(options);
+  async redriveAll(options: RedriveOptions = {}): Promise<number> {
+    const { scope, to } = this.#scope.forCall(options, { to: nonEmptyText });
     // Stop at the current count: consumers may reject the messages again at once, so the loop might never end.
     const { status } = await scope.call(method.show, { mailbox: this.name, read: LINEARIZABLE });
     const { deadLetters } = expected(status);
     let total = 0;
     while (total < deadLetters) {
-      const count = await this.#redrive([], scope);
+      const count = await this.#redrive([], to, scope);
       if (count === 0) break;
       total += count;
     }
@@ -544,8 +558,12 @@ export class Mailbox implements AsyncIterable<Delivery> {
     }
   }
 
-  async #redrive(ids: string[], scope: Scope): Promise<number> {
-    return Number((await scope.call(method.redrive, { mailbox: this.name, ids })).count);
+  async #redrive(ids: string[], to: string | undefined, scope: Scope): Promise<number> {
+    const request = { mailbox: this.name, ids };
+    const { count } = await (to
+      ? scope.call(method.redriveTo, { ...request, to })
+      : scope.call(method.redrive, request));
+    return Number(count);
   }
 
   #claims(deliveries: unknown): { mailbox: string; claims: Claim[] } {
@@ -577,6 +595,7 @@ export class Delivery {
   readonly #mailbox: Mailbox;
   readonly #scope: Scope;
   readonly #hasEnvelope: boolean;
+  readonly #isLarge: boolean;
   #isSettled = Promise.resolve(false);
 
   /** @internal */
@@ -589,6 +608,7 @@ export class Delivery {
     this.#mailbox = mailbox;
     this.#scope = scope;
     this.#hasEnvelope = fields.envelope !== undefined;
+    this.#isLarge = fields.message?.large !== undefined;
   }
 
   /** Whether the sender waits for a `reply` in `Mailbox.request`. */
@@ -622,7 +642,7 @@ export class Delivery {
 
   /**
    * Deletes the message and sends another in the same transaction, so that the hop happens exactly once. The envelope is carried
-   * on. `content` may be `message.content` even if that is absent because of its size; then the message also keeps its id.
+   * on. `content` can exceed 1 MiB only if it is `message.content`; then the message also keeps its id.
    */
   async forward(
     to: string,
@@ -631,7 +651,7 @@ export class Delivery {
   ): Promise<Sent> {
     const { scope, ...checked } = this.#scope.forCall(options, FORWARD);
     const receiver = nonEmptyText(to, 'to');
-    const replacesContent = content !== undefined || this.message.content !== undefined;
+    const replacesContent = !this.#isLarge || (content ?? this.message.content) !== this.message.content;
     const mail = mailOf(this.#mailbox.name, receiver, replacesContent ? bytes(content, 'content') : undefined, checked);
     if (replacesContent && !this.#hasEnvelope) return this.#passOn(mail, scope);
     return this.#passOn({ ...mail, forwards: this.claim.id, replacesContent }, scope);
@@ -723,7 +743,7 @@ function messageOf(stored: Pick<DeliveryMessage, 'message' | 'version' | 'envelo
     id,
     from,
     to,
-    ...(!large && { content: new Uint8Array(content) }),
+    ...((!large || content.length > 0) && { content: new Uint8Array(content) }),
     timestamp,
     arrivedAt,
     envelope,

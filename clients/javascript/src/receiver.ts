@@ -6,14 +6,16 @@
 import { create } from '@bufbuild/protobuf';
 
 import type { Connection } from './backend.js';
-import { DeadlineExceeded, OutcomeUnknown } from './errors.js';
+import { DeadlineExceeded, expected, OutcomeUnknown, unlessMissing } from './errors.js';
 import {
   Mailbox as Service,
   type ConsumeResponse,
   type Delivery as DeliveryMessage,
 } from './generated/meshstore/v1/mailbox_pb.js';
+import { ReadLargeMessageRequestSchema } from './generated/meshstore/v1/mesh_pb.js';
 import type { Scope } from './scope.js';
 import type { Signals } from './waiting.js';
+import { warn } from './warn.js';
 
 const { method } = Service;
 
@@ -84,7 +86,7 @@ export class Receiver {
     const request = { mailbox: this.#mailbox, maxMessages, waitMs: BigInt(waitMs), ...this.terms, requestId };
     const cancel = (): void => this.connection.inBackground(this.release({ requestId }));
     try {
-      return await this.connection.interruptible(() => call(request), {
+      return await this.connection.interruptible(async () => this.#withContent(await call(request)), {
         signals: [...this.#scope.signals, ...signals],
         cancel,
         undo: ({ deliveries }) => this.#giveBack(deliveries),
@@ -93,6 +95,33 @@ export class Receiver {
       if (error instanceof DeadlineExceeded || error instanceof OutcomeUnknown) cancel();
       throw error;
     }
+  }
+
+  /** Fetches the contents that were too large for a response. It leaves out the messages for which that fails. */
+  async #withContent<Response extends { deliveries: DeliveryMessage[] }>(response: Response): Promise<Response> {
+    const deliveries: DeliveryMessage[] = [];
+    for (const delivery of response.deliveries) {
+      try {
+        if (!delivery.message?.large || (await this.#fetchContent(delivery))) deliveries.push(delivery);
+      } catch (error) {
+        warn(`mailbox ${this.#mailbox}: the message ${delivery.message?.id} cannot be read, and is given back`, error);
+        this.connection.inBackground(this.#giveBack([delivery]));
+      }
+    }
+    return { ...response, deliveries };
+  }
+
+  /** Returns false if the message was deleted or overwritten, which has ended its claim. */
+  async #fetchContent({ message, version }: DeliveryMessage): Promise<boolean> {
+    if (!message?.large || !version) return false;
+    const read = { mode: { case: 'atLeastRevision', value: version.modRevision } } as const;
+    const request = create(ReadLargeMessageRequestSchema, { id: message.id, read });
+    const whole = await unlessMissing(
+      expected(this.connection.backend.readLarge?.(request, Number(message.large.size))),
+    );
+    if (!whole?.message || whole.version?.modRevision !== version.modRevision) return false;
+    message.content = whole.message.content;
+    return true;
   }
 
   /**

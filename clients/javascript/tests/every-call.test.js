@@ -183,7 +183,7 @@ const HANDLES = {
   },
   mailboxes: {
     handle: storage.mailboxes(),
-    calls: { list: [], subscriptions: [], configure: [{}], settings: [] },
+    calls: { trace: ['id'], list: [], subscriptions: [], configure: [{}], settings: [] },
     others: ['watch'],
   },
   consumer: {

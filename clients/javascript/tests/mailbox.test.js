@@ -193,7 +193,7 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
     expect(await take(inbox.deadLetters())).toMatchObject([{ envelope: { hopLimit: 2, origin: 'sender' } }]);
   });
 
-  test('content that is too large to be read is passed on', async () => {
+  test('large content is delivered whole, and passed on', async () => {
     const home = scratch();
     onTestFinished(home.remove);
     const file = join(home.path, 'large');
@@ -203,9 +203,25 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
     await command('store', '--id=large', '--from=sender', '--to=large1', `--file=${file}`);
     await (await storage.mailbox('large1').next()).relay('large2');
     const second = await storage.mailbox('large2').next();
+    expect(Buffer.from(second.message.content).equals(Buffer.alloc((1 << 20) + 1, 'x'))).toBe(true);
     await second.forward('large3', second.message.content);
     expect((await storage.mailbox('large3').next()).message).toMatchObject({ id: 'large', from: 'large2' });
     expect((await command('get', 'large', '--raw')).stdout.length).toBe((1 << 20) + 1);
+  });
+
+  test.runIf(client === 'native')('large content is sent', async () => {
+    const content = Buffer.alloc(5_000_000, 'abc');
+    await sender.send('large4', content);
+    expect(content.equals((await storage.mailbox('large4').next()).message.content)).toBe(true);
+  });
+
+  test('a dead letter is traced, and redriven to another mailbox', async () => {
+    const { id } = await sender.send('traced', 'order');
+    await (await storage.mailbox('traced').next()).reject('no such customer');
+    const { fates } = await storage.mailboxes().trace(id);
+    expect(fates).toMatchObject([{ id, state: 'dead', mailbox: 'traced', lastError: 'no such customer' }]);
+    expect(await storage.mailbox('traced').redrive([id], { to: 'review' })).toBe(1);
+    expect(textOf(await storage.mailbox('review').next())).toBe('order');
   });
 
   test('delays, ordering keys and expiry are counted', async () => {

@@ -125,12 +125,12 @@ const SUBJECTS = {
     },
     python: {
       types: ['Mailbox', 'Mailboxes', 'Delivery'],
-      gaps: { 'a loop over the mailbox does it': ['deliveries'], '`messages.watch` does it': ['watch'] },
+      gaps: { 'a loop over the mailbox does it': ['deliveries'], '`messages` has them': ['trace', 'watch'] },
     },
     rust: {
       types: ['Mailbox', 'Mailboxes', 'Delivery'],
       names: { sendMany: 'send', deliveries: 'next', run: 'runner' },
-      gaps: { '`Client::watch` watches all kinds of data': ['watch'] },
+      gaps: { '`Messages::trace` does it': ['trace'], '`Client::watch` watches all kinds of data': ['watch'] },
     },
     go: {
       types: ['Mailbox', 'Delivery', 'Client'],
@@ -141,6 +141,7 @@ const SUBJECTS = {
         receive: 'receiveBatch',
         commit: 'ack',
         run: 'runner',
+        trace: 'traceMessage',
         watch: 'watchMessages',
       },
       gaps: { [GO_STUBS]: ['list', 'settings'], 'it is a field of the message': ['content'] },

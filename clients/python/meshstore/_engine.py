@@ -128,7 +128,7 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
         delay: Seconds = 0,
         ttl: Seconds | None = None,
     ) -> Sent:
-        """Sends a message to each mailbox that subscribes to the subject, in any mesh."""
+        """Sends a message to each mailbox that subscribes to the subject. Nodes of another mesh get only `MESH/subject`."""
         return (await self.mailbox._send([Publication(subject, content, dedup_key, envelope, delay, ttl)]))[0]
 
     @operation

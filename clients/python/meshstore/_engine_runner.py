@@ -141,7 +141,7 @@ class EngineRunner(Runner[M]):
         self._native_runner.set_state(_json.dumps("state", state))
 
     def subscribe(self, subject: str) -> None:
-        """Subscribes to a subject whenever the engine is present.
+        """Subscribes to a subject until the node's next engine starts without that. So declare it before `run`.
 
         If the store refuses the subscription, a run fails to start, and a running engine is degraded until you `unsubscribe`.
         """

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import TYPE_CHECKING, Callable, Literal
 
-from . import _mesh, _native
+from . import _mesh
 from ._arguments import Seconds, as_list, data, milliseconds, non_negative, positive_milliseconds, text, timeout_ms
 from ._consumer import Consumer
 from ._link import Fields, Handle, Link
@@ -28,11 +28,11 @@ from ._mail import (
     receiver_fields,
     sent_of,
 )
-from ._mesh import Message, message_of
+from ._mesh import SMALL_MESSAGE_BYTES, Message, message_of
 from ._modes import M, Stream, operation
 from ._results import Pages, datetime_from_ms
 from ._run import MailboxRunner, RunOptions, StopReason
-from .errors import Closed, ConditionFailed, NotFound, invalid, wrong_type
+from .errors import Closed, ConditionFailed, invalid, wrong_type
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -86,6 +86,8 @@ class Subscription:
     """The id of the lease that the subscription is attached to; None if it is durable."""
     max_pending: int | None
     """The mailbox misses publications while it has this many messages. None means 100,000."""
+    declared: bool = False
+    """Whether an engine's runner has made it."""
 
 
 @dataclass(frozen=True)
@@ -115,7 +117,7 @@ class DiscardedMail:
     expired: int = 0
     """Deleted because of their own expiry, or the mailbox's `max_age`."""
     missed: int = 0
-    """Publications that were not stored because the mailbox was full."""
+    """Publications that were not stored because the mailbox was full, or its node was removed."""
 
 
 @dataclass(frozen=True)
@@ -170,8 +172,9 @@ class Mailboxes(Handle[M]):
     """All mailboxes."""
 
     def list(self, prefix: str = "") -> Pages[M, MailboxStatus]:
-        """The mailboxes that have messages and whose names begin with `prefix`, ordered by name."""
-        return Pages(self._link, "Mailbox/List", {"prefix": text("prefix", prefix)}, items="mailboxes", read=_status)
+        """The mailboxes that have messages or have discarded some, and whose names begin with `prefix`, ordered by name."""
+        request = {"prefix": text("prefix", prefix), "with_discards": True}
+        return Pages(self._link, "Mailbox/List", request, items="mailboxes", read=_status)
 
     def subscriptions(self) -> Pages[M, Subscription]:
         """The subscriptions of all mailboxes, ordered by mailbox and subject."""
@@ -237,7 +240,7 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
         delay: Seconds = 0,
         ttl: Seconds | None = None,
     ) -> Sent:
-        """Sends a message from this mailbox's owner to another mailbox.
+        """Sends a message of up to 64 MiB, or 1 MiB with a `dedup_key`, from this mailbox's owner to another mailbox.
 
         Raises `QuotaExceeded` if the receiving mailbox is full and refuses senders.
 
@@ -325,7 +328,7 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
 
     @operation
     async def nack(self, deliveries: Iterable[Delivery[M]], *, delay: Seconds = 0, reason: str = "") -> int:
-        """Requeues messages for redelivery after `delay`. `reason` is recorded for messages that become dead letters."""
+        """Requeues messages for redelivery after `delay`. `reason` is recorded as their last error."""
         return await self._nack(deliveries, delay, reason)
 
     @operation
@@ -344,18 +347,18 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
         return Pages(self._link, "Mailbox/ListDeadLetters", request, items="dead_letters", read=_dead_letter)
 
     @operation
-    async def redrive(self, ids: Iterable[str]) -> int:
-        """Puts up to 1,000 dead letters back into the queue, all or none, and returns their number."""
+    async def redrive(self, ids: Iterable[str], *, to: str | None = None) -> int:
+        """Puts up to 1,000 dead letters back into the queue, or into the mailbox `to`, all or none, and returns their number."""
         ids = as_list("ids", ids)
-        return await self._redrive(ids) if ids else 0
+        return await self._redrive(ids, to) if ids else 0
 
     @operation
-    async def redrive_all(self) -> int:
-        """Puts all dead letters back, in as many transactions as that takes, and returns their number."""
+    async def redrive_all(self, *, to: str | None = None) -> int:
+        """Like `redrive`, for all dead letters, in as many transactions as that takes."""
         # Consumers may reject them again at once, so stop at the initial count instead of looping until none is left.
         shown = await self._link.call("Mailbox/Show", {"mailbox": self.name, "read": {"linearizable": True}})
         total = 0
-        while total < shown["status"]["dead_letters"] and (count := await self._redrive([])):
+        while total < shown["status"]["dead_letters"] and (count := await self._redrive([], to)):
             total += count
         return total
 
@@ -492,8 +495,11 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
         claim_ms = positive_milliseconds("claim_time", claim_time) or self._claim_ms
         return await self._link.write("Mailbox/Extend", {**self._claims(deliveries), "claim_ms": claim_ms})
 
-    async def _redrive(self, ids: list[str]) -> int:
-        return int((await self._link.call("Mailbox/Redrive", {"mailbox": self.name, "ids": ids}))["count"])
+    async def _redrive(self, ids: list[str], to: str | None) -> int:
+        request = {"mailbox": self.name, "ids": ids}
+        if to is None:
+            return int((await self._link.call("Mailbox/Redrive", request))["count"])
+        return int((await self._link.call("Mailbox/RedriveTo", {**request, "to": text("to", to)}))["count"])
 
     def _claims(self, deliveries: Iterable[Delivery[M]]) -> Fields:
         """The fields of a request that name this mailbox and the claims of these deliveries."""
@@ -528,15 +534,13 @@ class Delivery(Handle[M]):
         super().__init__(link)
         self._has_envelope = fields["envelope"] is not None
         self.message = message_of(fields)
-        """The message. Its `content` is None if it exceeds 1 MiB; `content()` returns content of any size."""
+        """The message, with its content of any size."""
         self.envelope = self.message.envelope
         """Short for `message.envelope`."""
         self._mailbox = mailbox._within_trace(self.envelope.headers)
-        self._large: Fields | None = fields["message"]["large"]
         self._token: int = fields["token"]
         # Set once the message is acknowledged, so that a runner does not try to acknowledge it again.
         self._is_settled = False
-        self._position: int = fields["version"]["mod_revision"]
         self.delivery_count: int = fields["delivery_count"]
         """How many times the message was delivered, including this delivery."""
         self.claim_time: float = fields["claim_ms"] / 1000
@@ -555,18 +559,8 @@ class Delivery(Handle[M]):
 
     @operation
     async def content(self) -> bytes:
-        """The content of the message, which is fetched if it has more than 1 MiB."""
-        if self.message.content is not None:
-            return self.message.content
-        try:
-            stored = await self._mode.wait(self._link.connection.get_large(self.message.id))
-        except NotFound:
-            stored = None
-        if stored is None or stored["version"]["mod_revision"] != self._position:
-            lost = NotFound(f"the message {self.message.id} was deleted or overwritten; go on with the next one")
-            lost.kind, lost.name = "claim", self.message.id
-            raise lost
-        return bytes(stored["message"]["content"])
+        """Short for `message.content`."""
+        return self.message.content or b""
 
     @operation
     async def ack(self) -> int:
@@ -596,7 +590,7 @@ class Delivery(Handle[M]):
         The new message gets this one's envelope. Its content is limited to 1 MiB, unless it is this message's unchanged content.
         """
         content = data("content", content)
-        if self._has_large_content(content):
+        if len(content) > SMALL_MESSAGE_BYTES and content == self.message.content:
             mail = mail_fields(self._mailbox.name, Relay(self, receiver))
         else:
             mail = mail_fields(self._mailbox.name, Outgoing(receiver, content))
@@ -611,7 +605,7 @@ class Delivery(Handle[M]):
 
     @operation
     async def nack(self, *, delay: Seconds = 0, reason: str = "") -> int:
-        """Requeues the message for redelivery after `delay`. `reason` is recorded if it becomes a dead letter."""
+        """Requeues the message for redelivery after `delay`. `reason` is recorded as its last error."""
         return await self._mailbox._nack([self], delay, reason)
 
     @operation
@@ -626,10 +620,6 @@ class Delivery(Handle[M]):
 
     def __repr__(self) -> str:
         return f"<Delivery {self.delivery_count} of {self.message.id!r} to {self._mailbox.name!r}>"
-
-    def _has_large_content(self, content: bytes) -> bool:
-        large = self._large
-        return large is not None and large["size"] == len(content) and large["crc32c"] == _native.checksum(content)
 
 
 def _record_kind(kind: RecordKind) -> tuple[_mesh.Table, str, str]:
@@ -655,7 +645,8 @@ def _status(fields: Fields) -> MailboxStatus:
 
 
 def _subscription(fields: Fields) -> Subscription:
-    return Subscription(fields["mailbox"], fields["subject"], fields["lease"] or None, fields["max_pending"] or None)
+    lease, max_pending = fields["lease"] or None, fields["max_pending"] or None
+    return Subscription(fields["mailbox"], fields["subject"], lease, max_pending, fields["declared"])
 
 
 def _settings_change(settings: MailboxSettings) -> Fields:

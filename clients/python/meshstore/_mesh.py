@@ -10,6 +10,7 @@ from ._arguments import data, text
 from ._link import Fields, Handle, Link
 from ._locks import Lease, lease_id
 from ._mail import Envelope, envelope_fields, envelope_of
+from ._message_trace import MessageTrace, trace_of
 from ._modes import M, operation
 from ._results import Entry, Pages, entry_of
 from ._watch import Watch, watch_keys
@@ -20,7 +21,7 @@ T = TypeVar("T")
 W = TypeVar("W")
 R = TypeVar("R")
 
-_SMALL_MESSAGE_BYTES = 1 << 20
+SMALL_MESSAGE_BYTES = 1 << 20
 
 
 class Table(NamedTuple):
@@ -158,7 +159,7 @@ class Messages(Handle[M]):
         }
         if message.envelope != Envelope():
             fields["envelope"] = envelope_fields(message.envelope)
-        if len(content) > _SMALL_MESSAGE_BYTES:
+        if len(content) > SMALL_MESSAGE_BYTES:
             return await self._mode.wait(self._link.connection.store_large(fields))
         return await self._link.write("Mesh/StoreMessage", {"message": fields})
 
@@ -172,8 +173,12 @@ class Messages(Handle[M]):
             whole = await self._mode.wait(self._link.connection.get_large(id))
         except NotFound:
             return None
-        whole["message"]["large"] = None
         return message_of(whole)
+
+    @operation
+    async def trace(self, id: str) -> MessageTrace:
+        """Where a message is and why, or why it was discarded. For the id of a publication, it shows each copy."""
+        return trace_of(await self._link.call("Mailbox/Trace", {"id": text("id", id)}))
 
     @write_operation
     async def delete(self, id: str) -> bool:
@@ -219,7 +224,8 @@ class Messages(Handle[M]):
 
 def message_of(stored: Fields) -> Message:
     fields = stored["message"]
-    content = fields["content"] if fields["large"] is None else None
+    is_whole = fields["large"] is None or fields["content"]
+    content = fields["content"] if is_whole else None
     # Deliveries and dead letters have the envelope next to the message.
     envelope = envelope_of(stored.get("envelope") or fields.get("envelope"))
     return Message(fields["id"], fields["from"], fields["to"], content, fields["timestamp"], envelope)

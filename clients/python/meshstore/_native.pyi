@@ -8,7 +8,6 @@ _T = TypeVar("_T")
 
 VERSION: str
 
-def checksum(content: bytes) -> int: ...
 def write_back(stored: str, after: str, round_trip: Callable[[str], str | None]) -> str: ...
 
 @final

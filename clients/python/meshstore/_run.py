@@ -59,7 +59,7 @@ class Undeliverable:
     destination: str
     correlation_id: str
     reason: str
-    """`expired`, `no-such-node` or `hop-limit`."""
+    """`expired`, `no-such-node`, `hop-limit` or `dead-letter`."""
     node: str
     """The address of the last node that had the message. Unless it expired, the message is a dead letter there."""
 

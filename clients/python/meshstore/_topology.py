@@ -178,9 +178,15 @@ class Topology(Handle[M]):
         return await self._change("Reject", revision=non_negative("revision", revision))
 
     @write_operation
-    async def rollback(self, revision: int, *, dry_run: bool = False) -> Fields:
-        """Restores all meshes as they were at a revision, and returns `revision` and `edits`."""
-        return await self._change("Rollback", revision=non_negative("revision", revision), dry_run=dry_run)
+    async def rollback(self, revision: int, *, mesh: str | None = None, dry_run: bool = False) -> Fields:
+        """Restores a mesh as it was at a revision, except for its join key, and returns `revision` and `edits`.
+
+        Without the name of a `mesh`, it raises `Refused` if several have changed since.
+        """
+        revision = non_negative("revision", revision)
+        if mesh is None:
+            return await self._change("Rollback", revision=revision, dry_run=dry_run)
+        return await self._change("RollbackMesh", revision=revision, mesh=mesh, dry_run=dry_run)
 
     @operation
     async def mesh(self, mesh_id: str = "", *, name: str = "") -> Fields | None:

@@ -41,6 +41,7 @@ from ._locks import Holder
 from ._mail import Envelope, Outgoing, Publication, Relay, Reply, Sent, Service
 from ._mailbox import Committed, DeadLetter, DiscardedMail, MailboxSettings, MailboxStatus, Subscription, Writes
 from ._mesh import Message
+from ._message_trace import MessageFate, MessageHop, MessageTrace
 from ._modes import Asyncio, asyncio_class
 from ._paths import FoundPaths, Path
 from ._results import Entry
@@ -114,6 +115,9 @@ __all__ = [
     "MailboxSettings",
     "MailboxStatus",
     "Message",
+    "MessageFate",
+    "MessageHop",
+    "MessageTrace",
     "Misfit",
     "Namespace",
     "NotFound",

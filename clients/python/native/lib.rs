@@ -40,12 +40,6 @@ mod native {
     #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-    /// The checksum that describes the content of a large message.
-    #[pyo3::pyfunction]
-    fn checksum(content: &[u8]) -> u32 {
-        crc32c::crc32c(content)
-    }
-
     /// The JSON to store when a model instance replaces a stored document. `round_trip` is a function from text to optional text.
     #[pyo3::pyfunction]
     fn write_back(stored: &str, after: &str, round_trip: &Bound<'_, PyAny>) -> PyResult<String> {

@@ -157,5 +157,5 @@ def test_an_engine_stays_within_its_mesh(db, name):
         assert db.mailbox(a).status().depth == db.mailbox(b).status().depth == 0
 
         two.subscribe(name)
-        assert other.publish(name, "").subscribers == 1
-    assert db.mailbox(a).publish(name, "").subscribers == 0
+        assert [other.publish(name, "").subscribers, one.publish(name, "").subscribers] == [0, 1]
+    assert db.mailbox(f"{staging}/{a}").publish(name, "").subscribers == 0

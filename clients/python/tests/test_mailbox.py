@@ -145,16 +145,21 @@ def test_settings_and_a_full_mailbox(meshstore_client):
     assert pickle.loads(pickle.dumps(full.value)).cause == "MAILBOX_FULL"
 
 
-def test_large_content_is_fetched(db, inbox, name):
-    content = random.Random(1).randbytes(1_500_000)
-    db.messages.put(meshstore.Message(name, "a", name, content))
+def test_large_content_is_sent_and_delivered_whole(inbox, sender, name):
+    content = random.Random(1).randbytes(5_000_000)
+    sent = sender.send(name, content, ttl=600)
     delivery = inbox.next()
-    assert delivery.message.content is None
-    assert delivery.content() == content
-    db.messages.put(meshstore.Message(name, "a", name, b"another"))
-    with pytest.raises(meshstore.NotFound) as lost:
-        delivery.content()
-    assert lost.value.kind == "claim"
+    assert (delivery.message.id, delivery.message.content, delivery.content()) == (sent.id, content, content)
+
+
+def test_a_dead_letter_is_traced_and_redriven_to_another_mailbox(db, inbox, sender, name):
+    sent = sender.send(name, "order")
+    inbox.next().reject("no such customer")
+    [fate] = db.messages.trace(sent.id).fates
+    assert (fate.state, fate.mailbox, fate.last_error) == ("dead", name, "no such customer")
+    assert inbox.redrive_all(to=sender.name) == 1
+    sender.next().ack()
+    assert db.messages.trace(sent.id) == meshstore.MessageTrace([], [])
 
 
 def test_messages_are_watched_by_receiver_and_sender(db, inbox, sender, name):

@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import gc
 import json
 import subprocess
 import sys
@@ -104,6 +105,8 @@ def circle():
     ],
 )
 def test_what_json_does_not_have_is_refused_by_name(things, value, reason):
+    # The finalizers of earlier tests' garbage would fail if they ran while a circle has filled the stack.
+    gc.collect()
     with pytest.raises(meshstore.InvalidArgument, match=reason):
         things.insert({"a": [0, value]})
     assert things.count({}) == 0

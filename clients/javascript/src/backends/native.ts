@@ -7,6 +7,12 @@ import { fromStatus, invalid } from '../errors.js';
 import { StatusSchema } from '../generated/google/rpc/details_pb.js';
 import { FenceSchema } from '../generated/meshstore/v1/common_pb.js';
 import {
+  GetMessageResponseSchema,
+  ReadLargeMessageRequestSchema,
+  type GetMessageResponse,
+  type ReadLargeMessageRequest,
+} from '../generated/meshstore/v1/mesh_pb.js';
+import {
   WatchRequestSchema,
   WatchResponseSchema,
   type WatchRequest,
@@ -68,6 +74,12 @@ class NativeBackend implements Backend {
       nativeControl(control),
     );
     return fromBinary(method.output, unwrap(response));
+  }
+
+  async readLarge(request: ReadLargeMessageRequest): Promise<GetMessageResponse> {
+    const encoded = toBinary(ReadLargeMessageRequestSchema, request);
+    const response = await this.#store.call('/meshstore.v1.Mesh/ReadLargeMessage', encoded);
+    return fromBinary(GetMessageResponseSchema, unwrap(response));
   }
 
   async *watch(request: WatchRequest, signal: AbortSignal): AsyncGenerator<WatchResponse, void> {

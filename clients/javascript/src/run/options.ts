@@ -28,7 +28,7 @@ export interface Undeliverable {
   messageId: string;
   destination: string;
   correlationId?: string;
-  /** `expired`, `no-such-node` or `hop-limit`. */
+  /** `expired`, `no-such-node`, `hop-limit` or `dead-letter`. */
   reason: string;
   /** The address of the last node that had the message. Unless the message expired, it is a dead letter there. */
   node: string;

@@ -5,8 +5,10 @@ import { toBinary, type DescMessage, type DescMethodUnary, type MessageShape } f
 import { isWrite, PAGE_LIMIT, type Backend, type CallControl } from '../../backend.js';
 import { DeadlineExceeded, invalid, Unavailable } from '../../errors.js';
 import { Cluster, Session as Sessions } from '../../generated/meshstore/v1/cluster_pb.js';
+import type { GetMessageResponse, ReadLargeMessageRequest } from '../../generated/meshstore/v1/mesh_pb.js';
 import type { WatchRequest, WatchResponse } from '../../generated/meshstore/v1/watch_pb.js';
 import type { ClusterOptions } from '../../options.js';
+import { download } from './download.js';
 import { isSessionExpired, Nodes, type Call } from './nodes.js';
 import { Session } from './session.js';
 import { ResumingWatch } from './watch.js';
@@ -84,6 +86,10 @@ export class ConnectBackend implements Backend {
         if (call.mayHaveApplied || sessions === MAX_SESSIONS) throw error;
       }
     }
+  }
+
+  readLarge(request: ReadLargeMessageRequest, size: number): Promise<GetMessageResponse> {
+    return download(this.#nodes, request, size);
   }
 
   watch(request: WatchRequest, signal: AbortSignal): AsyncGenerator<WatchResponse, void> {

@@ -5,6 +5,7 @@
 import {
   getOption,
   type DescMessage,
+  type DescMethod,
   type DescMethodUnary,
   type MessageInitShape,
   type MessageShape,
@@ -62,7 +63,15 @@ export interface Call extends CallControl {
   /** Whether an attempt that got no response may have been applied. */
   mayHaveApplied: boolean;
   transactionId?: string;
+  /** How much longer than others the call may take, because of its size. */
+  transferMs?: number;
 }
+
+/** Makes one attempt. */
+type Exchange<R> = (
+  transport: Transport,
+  options: { signal: AbortSignal; timeoutMs: number; headers: Record<string, string> },
+) => Promise<R>;
 
 export class Nodes {
   readonly deadlineMs: number;
@@ -107,15 +116,22 @@ export class Nodes {
   }
 
   begin(kind: Omit<Call, 'deadlineAt' | 'mayHaveApplied'> = { writes: false }): Call {
-    return { deadlineAt: performance.now() + this.deadlineMs, mayHaveApplied: false, ...kind };
+    return { deadlineAt: performance.now() + this.deadlineMs + (kind.transferMs ?? 0), mayHaveApplied: false, ...kind };
   }
 
-  /** Retries a call until it gets a response or its deadline expires. `request` builds the message for each attempt. */
-  async send<I extends DescMessage, O extends DescMessage>(
+  /** Like `retry`, for a unary call. `request` builds the message for each attempt. */
+  send<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     request: () => MessageInitShape<I>,
     call: Call,
   ): Promise<MessageShape<O>> {
+    return this.retry(method, call, async (transport, { signal, timeoutMs, headers }) => {
+      return (await transport.unary(method, signal, timeoutMs, headers, request())).message;
+    });
+  }
+
+  /** Retries a call until it gets a response or its deadline expires. */
+  async retry<R>(method: DescMethod, call: Call, exchange: Exchange<R>): Promise<R> {
     const headers = this.headers(call);
     const { leader, needs } = getOption(method, callOptions);
     // Nodes refuse a fence on all other calls.
@@ -128,17 +144,21 @@ export class Nodes {
     for (let failures = 0; ; failures += 1) {
       call.signal?.throwIfAborted();
       const node = this.current;
-      const silenceMs = firstSilenceMs(method) * 2 ** silences;
+      const silenceMs = firstSilenceMs(method) * 2 ** silences + (call.transferMs ?? 0);
       // After a timeout, an attempt gets all the remaining time if too little would be left for a longer one.
       const isLast = silences > 0 && remainingMs(call) < 2 * silenceMs;
       const attempt = new AbortController();
       const stopListening = onAbort(signalsOf(call), (reason) => attempt.abort(reason));
       try {
         const authorization = await token.header(remainingMs(call), signalsOf(call));
-        const response = await node.patience.watch(attempt, isLast ? Infinity : silenceMs, () =>
-          node.transport.unary(method, attempt.signal, remainingMs(call), { ...headers, ...authorization }, request()),
+        const options = {
+          signal: attempt.signal,
+          timeoutMs: remainingMs(call),
+          headers: { ...headers, ...authorization },
+        };
+        return await node.patience.watch(attempt, isLast ? Infinity : silenceMs, () =>
+          exchange(node.transport, options),
         );
-        return response.message;
       } catch (thrown) {
         call.signal?.throwIfAborted();
         const error = errorAt(node, thrown);
@@ -198,7 +218,7 @@ export function isSessionExpired(error: unknown): boolean {
   return error instanceof MeshstoreError && error.details['reason'] === 'SESSION_EXPIRED';
 }
 
-function firstSilenceMs(method: DescMethodUnary): number {
+function firstSilenceMs(method: DescMethod): number {
   if (method === Mailbox.method.request) return FIRST_SILENCE_OF_REQUESTS_MS;
   return getOption(method, callOptions).waits ? FIRST_SILENCE_OF_WAITS_MS : FIRST_SILENCE_MS;
 }

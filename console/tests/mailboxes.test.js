@@ -56,7 +56,7 @@ test('counts, settings and dead letters are shown, and dead letters are sent bac
   const cells = () => row(page, 'onerror').getByRole('cell').allTextContents();
   const age = expect.stringMatching(/^[\d.]+ (ms|s|min)$/);
   const rate = expect.stringMatching(/^[\d.]+$/);
-  await eventually(cells).toEqual([mailbox, '7', '4', '2', '1', '0', '▲ 3', age, '1', rate, '0', '0']);
+  await eventually(cells).toEqual([mailbox, '7', '4', '2', '1', '0', '▲ 3', '0', age, '1', rate, '0', '0']);
   await page.getByText('In 2 mailboxes').waitFor();
   await picture(page, 'mailboxes');
   await expectSound(page);
@@ -162,7 +162,7 @@ test('a mailbox beyond the 1,000 whose activity is reported is not shown as idle
   }
   await call(cluster, 'Mailbox/Receive', { mailbox: 'z' });
   const page = await visit(cluster, '');
-  const consumers = (place) => page.locator(`tbody tr:${place}-child td:nth-child(9)`).textContent();
+  const consumers = (place) => page.locator(`tbody tr:${place}-child td:nth-child(10)`).textContent();
   await eventually(() => consumers('first')).toBe('0');
   expect(await consumers('last')).toBe('–');
   await page.getByLabel('Name begins with').fill('z');
@@ -268,4 +268,18 @@ test('subscriptions are filtered by name and by subject', async () => {
     await eventually(subscribers).toEqual(expected);
   }
   await picture(page, 'mailboxes-subscriptions');
+});
+
+test('a message is traced by its id', async () => {
+  const cluster = await start();
+  await fill(cluster, 'billing');
+  const page = await visit(cluster, '?message=unknown');
+  await page.getByText('It was acknowledged, deleted or never sent').waitFor();
+  await page.getByLabel('Trace the message').fill('m1');
+  await page.keyboard.press('Enter');
+  const trace = page.getByRole('table', { name: 'Trace' });
+  await trace.getByText('it is a dead letter').waitFor();
+  expect(await trace.textContent()).toContain(HOSTILE);
+  await expectSound(page);
+  await picture(page, 'mailboxes-trace');
 });

@@ -42,7 +42,7 @@ test('a user with one mailbox finds it with its rates, and sees no totals of oth
   await page.getByText('Not permitted').waitFor();
   await grant('ada', 'write', 'messages:billing');
   await eventually(() => column(page, 'Mailboxes', 1)).toEqual(['billing']);
-  await eventually(() => column(page, 'Mailboxes', 9)).toEqual(['0']);
+  await eventually(() => column(page, 'Mailboxes', 10)).toEqual(['0']);
   await eventually(() => column(page, 'Subscriptions', 1)).toEqual(['billing']);
   expect(await page.getByRole('region', { name: 'All mailboxes' }).textContent()).toMatch(/^Depth1.*In 1 mailbox that/);
   await picture(page, 'rights-mailboxes');

@@ -1,4 +1,4 @@
-// The mailboxes that have messages or activity. A mailbox that is consumed as fast as it fills has only activity.
+// The mailboxes that have messages, discards or activity. A mailbox that is consumed as fast as it fills has only activity.
 
 import { create } from '@bufbuild/protobuf';
 import type { JSX } from 'preact';
@@ -27,6 +27,11 @@ const COLUMNS: Column<MailboxStatus>[] = [
     cell: ({ deadLetters }) => (deadLetters > 0n ? <Badge tone="warning">{count(deadLetters)}</Badge> : '0'),
     isNumber: true,
   },
+  {
+    title: 'Discarded',
+    cell: ({ discarded }) => count(discarded ? discarded.dropped + discarded.expired + discarded.missed : 0),
+    isNumber: true,
+  },
   { title: 'Oldest', cell: ageOf, isNumber: true },
 ];
 
@@ -48,7 +53,10 @@ interface Page {
 
 async function fetchPage(prefix: string, start: string, call: { signal: AbortSignal }): Promise<Page> {
   const { cursor, after }: PageStart = start ? JSON.parse(start) : { cursor: '', after: '' };
-  const { mailboxes, nextCursor } = await client(Mailbox).list({ prefix, page: { cursor, limit: PAGE_SIZE } }, call);
+  const { mailboxes, nextCursor } = await client(Mailbox).list(
+    { prefix, page: { cursor, limit: PAGE_SIZE }, withDiscards: true },
+    call,
+  );
   if (!nextCursor) return { mailboxes, after, nextCursor };
   const until = mailboxes.at(-1)?.mailbox ?? after;
   const next: PageStart = { cursor: nextCursor, after: until };

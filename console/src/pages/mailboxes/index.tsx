@@ -1,5 +1,5 @@
 // The Mailboxes page: how many messages wait for each receiver. It never receives, which would claim a message.
-// Its URL: `#/mailboxes?prefix=PREFIX&subject=SUBJECT`, or `#/mailboxes/NAME`.
+// Its URL: `#/mailboxes?prefix=PREFIX&subject=SUBJECT&message=ID`, or `#/mailboxes/NAME`.
 
 import './mailboxes.css';
 
@@ -15,6 +15,7 @@ import { hrefOf, type Route } from '../../shell/route';
 import { EVERY_MS, Figures, discardedFiguresOf, figuresOf } from './Counts';
 import { MailboxDetails } from './MailboxDetails';
 import { MailboxList } from './MailboxList';
+import { MessageTrace } from './MessageTrace';
 import { Subscriptions } from './Subscriptions';
 
 export function MailboxesPage(route: Route): JSX.Element {
@@ -24,6 +25,7 @@ export function MailboxesPage(route: Route): JSX.Element {
 
 function Overview({ route }: { route: Route }): JSX.Element {
   const prefix = route.query.get('prefix') ?? '';
+  const message = route.query.get('message');
   const counted = useRead((call) => client(Mailbox).count({}, call), [], { everyMs: EVERY_MS });
   return (
     <>
@@ -49,7 +51,12 @@ function Overview({ route }: { route: Route }): JSX.Element {
                 Subject of subscriptions
                 <input name="subject" placeholder="orders.de" />
               </label>
+              <label>
+                Trace the message
+                <input name="message" placeholder="ID" />
+              </label>
             </FilterForm>
+            {message && <MessageTrace id={message} />}
             <MailboxList prefix={prefix} />
             {prefix && (
               <p class="mailbox-name">

@@ -5,7 +5,7 @@ import { useEffect, useRef } from 'preact/hooks';
 
 import { Loaded } from '../../components/Loaded';
 import { Tabs } from '../../components/Tabs';
-import { count, pluralize, time } from '../../format';
+import { count, pluralize, shellQuote, time } from '../../format';
 import { hrefWithQuery } from '../../shell/route';
 import { Figures, LinkList, details } from './Details';
 import { Differences } from './Differences';
@@ -36,6 +36,7 @@ export function Panel({ scene, query }: { scene: Scene; query: URLSearchParams }
 }
 
 function PastChange({ scene, step }: { scene: Scene; step: Step }): JSX.Element {
+  const mesh = scene.now.meshes.get(scene.meshId)?.meshName;
   const tabs = [
     { title: 'This change', href: hrefWithQuery({ against: undefined }), isCurrent: !scene.comparesWithNow },
     { title: 'Changed since', href: hrefWithQuery({ against: 'now' }), isCurrent: scene.comparesWithNow },
@@ -52,10 +53,12 @@ function PastChange({ scene, step }: { scene: Scene; step: Step }): JSX.Element 
       {step.reason && <blockquote>{step.reason}</blockquote>}
       <Tabs label="Comparison" tabs={tabs} />
       <Differences key={step.revision} differences={scene.network.differences} />
-      {step !== scene.steps.at(-1) && (
+      {mesh && step !== scene.steps.at(-1) && (
         <section>
-          <p class="quiet">This takes all meshes back to here:</p>
-          <code class="command">meshstore mesh rollback {String(step.revision)}</code>
+          <p class="quiet">This takes the mesh back to here:</p>
+          <code class="command">
+            meshstore mesh rollback {String(step.revision)} --mesh {shellQuote(mesh)}
+          </code>
         </section>
       )}
     </>

@@ -137,7 +137,11 @@ export function pendingStepsOf(history: Step[]): Step[] {
   for (const step of history) {
     const { cause } = step;
     if (cause.case === 'applyToConfirmMs') pending.push(step);
-    if (cause.case === 'rollbackTo') pending = [];
+    if (cause.case === 'rollbackTo') {
+      const restored = new Set(meshesOf(history, step).map(({ meshId }) => meshId));
+      const isElsewhere = (each: Step): boolean => meshesOf(history, each).every(({ meshId }) => !restored.has(meshId));
+      pending = restored.size === 0 ? [] : pending.filter(isElsewhere);
+    }
     if (cause.case === 'confirmOf') pending = pending.filter(({ revision }) => revision !== cause.value);
     if (cause.case === 'unconfirmedTo') {
       const undone = history.find(({ revision }) => revision > cause.value);

@@ -15,6 +15,9 @@ groups:
       # How long a message may wait for its consumer.
       - record: meshstore:old_mail_seconds
         expr: vector(900)
+      # How long a mailbox is reported after it has lost mail.
+      - record: meshstore:lost_mail_seconds
+        expr: vector(600)
 
       # 1 on a leader that a quorum has responded to lately. A leader that is cut off keeps calling itself leader.
       - record: meshstore:leads
@@ -29,12 +32,6 @@ groups:
         expr: meshstore:targets > meshstore:listed_members or meshstore:listed_members
       - record: meshstore:ready_nodes
         expr: sum by (job, namespace, cluster) (meshstore_ready)
-      # These counters are replicated, and a restarting node counts up to them again. `increase` would take that for new losses.
-      - record: meshstore:lost_messages
-        expr: |
-          max by (job, namespace, cluster) (
-            max_over_time(meshstore_mailbox_dropped_total[1h]) + max_over_time(meshstore_mailbox_missed_total[1h])
-          )
 
       - alert: MeshstoreQuorumLost
         # The range keeps a cluster in sight whose targets have all vanished. If Prometheus misses only the leader, the other
@@ -253,42 +250,45 @@ groups:
 
       - alert: MeshstoreMailOld
         expr: |
-          max by (job, namespace, cluster) (meshstore_mailbox_oldest_age_seconds and meshstore:leads)
+          max by (job, namespace, cluster, mailbox) (meshstore_queue_oldest_age_seconds and ignoring (mailbox) meshstore:leads)
           > scalar(meshstore:old_mail_seconds)
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: >-
-            A message in {{ $labels.job }} {{ $labels.namespace }} {{ $labels.cluster }} has waited for
-            {{ $value | humanizeDuration }}.
+            A message in the mailbox {{ $labels.mailbox }} of {{ $labels.job }} {{ $labels.namespace }} {{ $labels.cluster }} has
+            waited for {{ $value | humanizeDuration }}.
           runbook: docs/reference/alerts.md#old-mail
 
       - alert: MeshstoreMailParked
         # The age of the oldest message leaves out parked ones.
-        expr: max by (job, namespace, cluster) (meshstore_mesh_parked_messages and meshstore:leads) > 0
+        expr: max by (job, namespace, cluster, mailbox) (meshstore_queue_parked and ignoring (mailbox) meshstore:leads) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: >-
-            No path leads to the destination of {{ $value }} of the messages in {{ $labels.job }} {{ $labels.namespace }}
-            {{ $labels.cluster }}.
+            No path leads to the destination of {{ $value }} of the messages in the mailbox {{ $labels.mailbox }} of
+            {{ $labels.job }} {{ $labels.namespace }} {{ $labels.cluster }}.
           runbook: docs/reference/alerts.md#old-mail
 
       - alert: MeshstoreDeadLetters
         expr: |
-          max by (job, namespace, cluster) (meshstore_mailbox_messages{state="dead"} and ignoring (state) meshstore:leads) > 0
+          max by (job, namespace, cluster, mailbox) (meshstore_queue_dead_letters and ignoring (mailbox) meshstore:leads) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: >-
-            The mailboxes of {{ $labels.job }} {{ $labels.namespace }} {{ $labels.cluster }} hold dead letters ({{ $value }}).
+            The mailbox {{ $labels.mailbox }} of {{ $labels.job }} {{ $labels.namespace }} {{ $labels.cluster }} holds dead
+            letters ({{ $value }}).
           runbook: docs/reference/alerts.md#dead-letters
 
       - alert: MeshstoreMailDropped
-        expr: meshstore:lost_messages - min_over_time(meshstore:lost_messages[10m]) > 0
+        expr: |
+          min by (job, namespace, cluster, mailbox) (meshstore_queue_loss_age_seconds and ignoring (mailbox) meshstore:leads)
+          < scalar(meshstore:lost_mail_seconds)
         labels: {severity: warning}
         annotations:
           summary: >-
-            Full mailboxes of {{ $labels.job }} {{ $labels.namespace }} {{ $labels.cluster }} have dropped messages
-            ({{ $value }} in ten minutes).
+            The mailbox {{ $labels.mailbox }} of {{ $labels.job }} {{ $labels.namespace }} {{ $labels.cluster }} has dropped a
+            message or missed a publication, {{ $value | humanizeDuration }} ago.
           runbook: docs/reference/alerts.md#dropped-mail

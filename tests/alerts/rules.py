@@ -24,6 +24,7 @@ def shortened() -> str:
     text = text.replace("interval: 15s", "interval: 500ms")
     text = text.replace("vector(86400)", f"vector({BACKUP_EVERY_S})")
     text = text.replace("vector(900)", "vector(15)")
+    text = text.replace("vector(600)", "vector(10)")
     return text.replace("vector(50000)", f"vector({KEEP_ENTRIES})")
 
 

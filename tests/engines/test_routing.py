@@ -89,10 +89,12 @@ def test_the_sender_is_told_of_an_unknown_destination(new_mesh, program):
     assert a.events("got") == []
 
 
-def test_the_sender_is_told_if_the_destination_of_parked_mail_is_removed(new_mesh, program):
+def test_mail_for_a_removed_node_stays_parked_and_that_for_an_unknown_one_is_reported(new_mesh, program):
     mesh = new_mesh("abc", LINE)
     a = mesh.start(program, "a")
     a.do("route c orphan 600000")
     until_equal(lambda: mesh.mailbox("a").status().delayed, 1)
     mesh.evict("c")
-    assert a.wait_for("undeliverable") == "undeliverable c no-such-node"
+    a.do("route nowhere lost 600000")
+    assert a.wait_for("undeliverable") == "undeliverable nowhere no-such-node"
+    assert mesh.mailbox("a").status().delayed == 1

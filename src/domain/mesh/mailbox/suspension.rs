@@ -1,6 +1,6 @@
 //! Ends the suspension of removed nodes' mailboxes.
 //!
-//! While a node has a [tombstone](crate::topology::tombstone), its subscriptions deliver nothing and count what they miss, and mail
+//! While a node has a [tombstone], its subscriptions deliver nothing and count what they miss, and mail
 //! that is routed to it is parked. A rollback resumes both. After a day the subscriptions are deleted, and the routed mail becomes
 //! dead letters. The mail in the mailbox stays.
 

@@ -56,7 +56,8 @@ const READ_BATCH: usize = 1_000;
 #[derive(Serialize, Deserialize)]
 struct StoredSubscription {
     max_pending: u64,
-    /// The revision since which the subscriber has had this mailbox, if a [move](crate::mesh::mailbox::moves) has brought it there; otherwise 0.
+    /// The revision since which the subscriber has had this mailbox, if a [move](crate::mesh::mailbox::moves) has brought it
+    /// there; otherwise 0.
     moved_at: u64,
 }
 

@@ -14,8 +14,8 @@ use std::sync::Arc;
 use meshstore_api::{
     Error, Result,
     model::{
-        Key, ScopeId,
-        keyspace::{self, INDEX_MESH_FORMER_NAME, UNIQUE_MESH_NAME, UNIQUE_NODE_ALIAS, UNIQUE_NODE_NAME},
+        Key,
+        keyspace::{INDEX_MESH_FORMER_NAME, UNIQUE_MESH_NAME, UNIQUE_NODE_ALIAS, UNIQUE_NODE_NAME},
         mail::{qualified_address, request_of},
         topology::{Item, Mesh},
         transaction::Compare,
@@ -26,7 +26,6 @@ use meshstore_core::View;
 use super::{address, item, read, tombstone::Tombstone};
 use crate::Write;
 
-const ALIASES: ScopeId = ScopeId::new(keyspace::UNIQUE, UNIQUE_NODE_ALIAS);
 /// The memory that a cached owner or mesh typically takes, in bytes.
 const CACHED_BYTES: usize = 256;
 
@@ -39,7 +38,7 @@ pub(crate) struct Owner {
     pub(crate) address: String,
 }
 
-/// What a name means within a mesh.
+/// The node, present or removed, to which a name leads.
 pub(crate) enum Member {
     Node(Arc<Owner>),
     Removed(Tombstone),
@@ -50,6 +49,13 @@ impl Member {
         match self {
             Self::Node(owner) => &owner.address,
             Self::Removed(tombstone) => &tombstone.address,
+        }
+    }
+
+    fn mesh_id(&self) -> &str {
+        match self {
+            Self::Node(owner) => &owner.mesh_id,
+            Self::Removed(tombstone) => tombstone.mesh_id(),
         }
     }
 }
@@ -78,23 +84,31 @@ pub(crate) fn at(view: &View, address: &str) -> Result<Option<Arc<Owner>>> {
     cached(view, &["address", address], || owner(view, view.owner(UNIQUE_NODE_NAME, address.as_bytes())?))
 }
 
+/// The node, present or removed, that has this address.
+fn holder(view: &View, address: &str) -> Result<Option<Member>> {
+    match at(view, address)? {
+        Some(owner) => Ok(Some(Member::Node(owner))),
+        None => Ok(Tombstone::at(view, address)?.map(Member::Removed)),
+    }
+}
+
 /// The node that a text names outside of a mesh: by its address, by its alias, or as `MESH/NAME`.
-pub(crate) fn named(view: &View, text: &str) -> Result<Option<Arc<Owner>>> {
-    cached(view, &["name", text], || {
-        for index in [UNIQUE_NODE_NAME, UNIQUE_NODE_ALIAS] {
-            if let Some(node) = view.owner(index, text.as_bytes())? {
-                return owner(view, Some(node));
-            }
+pub(crate) fn named(view: &View, text: &str) -> Result<Option<Member>> {
+    let node = cached(view, &["name", text], || match view.owner(UNIQUE_NODE_NAME, text.as_bytes())? {
+        None => owner(view, view.owner(UNIQUE_NODE_ALIAS, text.as_bytes())?),
+        node => owner(view, node),
+    })?;
+    if let Some(node) = node {
+        return Ok(Some(Member::Node(node)));
+    }
+    for (mesh, name) in splits(text) {
+        if let Some(mesh) = mesh_named(view, mesh)?
+            && let Some(member) = member(view, &mesh, name)?
+        {
+            return Ok(Some(member));
         }
-        for (mesh, name) in splits(text) {
-            if let Some(mesh) = mesh_named(view, mesh)?
-                && let Some(node_id) = read::node_id_in_mesh(view, &mesh.id, name)?
-            {
-                return owner(view, Some(item::key(&node_id)));
-            }
-        }
-        Ok(None)
-    })
+    }
+    Ok(Tombstone::of_renamed(view, None, text)?.map(Member::Removed))
 }
 
 /// Each way to read a text as `MESH/NAME`. Both names may contain slashes.
@@ -107,27 +121,7 @@ pub fn address_for(view: &View, text: &str) -> Result<Option<String>> {
     if text.is_empty() || request_of(text).is_some() {
         return Ok(None);
     }
-    let may_be_other_name = text.contains('/') || view.has_any(ALIASES, &[], None)?;
-    let address = match if may_be_other_name { named(view, text)? } else { None } {
-        Some(owner) => Some(owner.address.clone()),
-        None => match Tombstone::of_renamed(view, None, text)? {
-            Some(tombstone) if at(view, text)?.is_none() => Some(tombstone.address),
-            _ => qualified_member(view, text)?.map(|member| member.address().into()),
-        },
-    };
-    Ok(address.filter(|address| address != text))
-}
-
-/// What a text means as `MESH/NAME`.
-fn qualified_member(view: &View, text: &str) -> Result<Option<Member>> {
-    for (mesh, name) in splits(text) {
-        if let Some(mesh) = mesh_named(view, mesh)?
-            && let Some(member) = member(view, &mesh, name)?
-        {
-            return Ok(Some(member));
-        }
-    }
-    Ok(None)
+    Ok(named(view, text)?.map(|member| member.address().to_owned()).filter(|address| address != text))
 }
 
 pub(crate) fn mesh(view: &View, mesh_id: &str) -> Result<Option<Arc<Mesh>>> {
@@ -229,18 +223,14 @@ pub fn receiver(view: &View, write: &mut Write, mesh: &str, sender: &str, name: 
     if let Some(member) = member(view, &mesh, name)? {
         return Ok(member.address().into());
     }
-    let other_mesh_id = match named(view, name)? {
-        Some(owner) if name.contains('/') => return Ok(owner.address.clone()),
-        Some(owner) => Some(owner.mesh_id.clone()),
-        None if name.contains('/') => match qualified_member(view, name)? {
-            Some(member) => return Ok(member.address().into()),
-            None => None,
-        },
-        None => Tombstone::at(view, name)?
-            .or(Tombstone::of_renamed(view, None, name)?)
-            .map(|tombstone| tombstone.mesh_id().to_owned()),
+    let foreigner = match (named(view, name)?, name.contains('/')) {
+        (Some(member), true) => return Ok(member.address().into()),
+        (None, false) => holder(view, name)?,
+        (member, _) => member,
     };
-    if let Some(other) = other_mesh_id.map(|id| self::mesh(view, &id)).transpose()?.flatten() {
+    if let Some(foreigner) = foreigner
+        && let Some(other) = self::mesh(view, foreigner.mesh_id())?
+    {
         return Err(Error::Refused(format!(
             "the mesh {} has no node {name}, and that name belongs to the mesh {}; to send there, write {}",
             mesh.name,
@@ -261,22 +251,14 @@ pub(crate) fn seen_from(view: &View, receiver: &str, address: String) -> Result<
     if address.is_empty() || address.contains('/') {
         return Ok(address);
     }
-    let Some(reader) = at(view, receiver)? else { return Ok(address) };
-    let mesh_id = match at(view, &address)? {
-        Some(owner) => Some(owner.mesh_id.clone()),
-        None => Tombstone::at(view, &address)?.map(|removed| removed.mesh_id().to_owned()),
-    };
-    Ok(
-        match mesh_id
-            .filter(|mesh_id| *mesh_id != reader.mesh_id)
-            .map(|mesh_id| mesh(view, &mesh_id))
-            .transpose()?
-            .flatten()
-        {
-            Some(other) => qualified_address(&other.name, &address),
-            None => address,
-        },
-    )
+    if let Some(reader) = at(view, receiver)?
+        && let Some(holder) = holder(view, &address)?
+        && holder.mesh_id() != reader.mesh_id
+        && let Some(other) = mesh(view, holder.mesh_id())?
+    {
+        return Ok(qualified_address(&other.name, &address));
+    }
+    Ok(address)
 }
 
 /// The current name of the destination of a message in this mailbox.

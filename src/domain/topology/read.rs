@@ -14,7 +14,8 @@ use meshstore_core::View;
 
 use super::{
     draft::{Draft, HeadState, READ_BATCH, SCOPE},
-    item, owners,
+    item,
+    owners::{self, Member},
 };
 use crate::{
     check::stored,
@@ -32,7 +33,10 @@ pub fn get(view: &View, field: &str, kind: ItemKind, id: &str) -> Result<Stored<
 pub fn by_name(view: &View, kind: ItemKind, name: &str) -> Result<Stored<Item>> {
     let draft = Draft::open_anyway(view)?;
     let id = match kind {
-        ItemKind::Node => owners::named(view, name)?.map(|owner| owner.node_id.clone()),
+        ItemKind::Node => match owners::named(view, name)? {
+            Some(Member::Node(owner)) => Some(owner.node_id.clone()),
+            Some(Member::Removed(_)) | None => None,
+        },
         _ => draft.find_by_name(kind, name)?.map(|existing| existing.id().to_owned()),
     };
     get(view, "name", kind, &id.ok_or_else(|| item::missing(kind, name))?)

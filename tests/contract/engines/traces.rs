@@ -5,7 +5,6 @@ use meshstore::{
     client::mailbox::{Mail, MailboxSettings, MessageFate, WhenFull},
 };
 use meshstore_test_support::processes::until;
-use tokio::time::sleep;
 
 use super::{HOUR, Lab, MINUTE, SECOND, with_mesh};
 
@@ -126,7 +125,8 @@ fn a_handler_gets_the_whole_of_a_large_message() {
         for _ in 0..2 {
             assert!(b.next().await.message().content == content);
         }
-        sleep(MINUTE).await;
-        assert_eq!(lab.client.mailboxes().list_all("").await.unwrap(), []);
+        let mailboxes = lab.client.mailboxes();
+        until("all mail is acknowledged", async || mailboxes.list_all("").await.unwrap().is_empty().then_some(()))
+            .await;
     });
 }

@@ -67,7 +67,7 @@ pub(super) fn check_inline(message: &Message) -> Result<()> {
         return Ok(());
     }
     let rule = format!(
-        "must be at most {} bytes long, is {}; a larger message is sent in chunks, by StoreLargeMessage",
+        "must be at most {} bytes long, is {}; only plain mail can be larger, in chunks (StoreLargeMessage)",
         limits::VALUE_BYTES,
         content.len()
     );

@@ -237,6 +237,8 @@ pub const REQUEST_TIMEOUT_MAX_MS: u64 = 300_000;
 pub const REQUEST_POLL_MS: u64 = 5_000;
 /// Longest failure reason that a node can report for a revision it could not apply, in bytes.
 pub const FAILURE_BYTES: usize = 1_024;
+/// Most calls in one `Transactions/Batch`.
+pub const BATCH_CALLS: usize = 1_024;
 /// Most former names of a mesh that still lead to it.
 pub const FORMER_MESH_NAMES: usize = 16;
 /// Most topology changes that can await confirmation at the same time.

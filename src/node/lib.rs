@@ -64,9 +64,7 @@ pub use monitor::{
 };
 pub use read::pages::PagedViews;
 use tokio::{sync, task::JoinHandle, time::Instant};
-pub use watch::{
-    Consumers, Group, Hub, NextChanges, Piece, Queue, Queues, WatchCounts, Watcher, is_from_earlier_epoch,
-};
+pub use watch::{Group, Hub, NextChanges, Offer, Piece, Queue, Queues, WatchCounts, Watcher, is_from_earlier_epoch};
 pub use write::{
     ids::IdGenerator,
     proposer::{Receipt, check_encoded},

@@ -65,6 +65,10 @@ pub enum Bug {
     BorderOpen,
     /// The origin of routed mail is taken from its destination.
     OriginMixedUp,
+    /// A message that was claimed on its arrival is delivered although an earlier one should come first.
+    HandoverOutOfTurn,
+    /// A lost claim on a prefetched message counts as an attempt.
+    PrefetchCounted,
 }
 
 impl Bug {
@@ -99,6 +103,8 @@ impl Bug {
             Self::RemovalForgotten => "removal-forgotten",
             Self::BorderOpen => "border-open",
             Self::OriginMixedUp => "origin-mixed-up",
+            Self::HandoverOutOfTurn => "handover-out-of-turn",
+            Self::PrefetchCounted => "prefetch-counted",
         }
     }
 

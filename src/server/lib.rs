@@ -214,6 +214,7 @@ async fn serve_until(
     let insight = services::insight::InsightState { queries, archives: archives.clone() };
     let state = services::ServiceState {
         transactions: transactions.clone(),
+        mailbox_owners: services::MailboxOwners::default(),
         trail: trail.clone(),
         insight,
         backups: backups.clone(),
@@ -406,15 +407,16 @@ async fn serve_clients(
     let audit = IdentityAudit::new(node.clone(), state.trail.clone());
     let authenticate = Authenticate::new(networks.security.clone()).with_logins(logins).with_audit(audit);
     let forwarder = Forwarder { leadership: Arc::new(NodeLeadership(node.clone())), peers: Arc::clone(node.network()) };
+    let authorise = Authorise::new(Some(networks.authority(node)));
     let mut middleware = Middleware {
         metrics: Some(Recorder { calls: Arc::clone(calls), clock: Arc::clone(&networks.clients.clock) }),
         authenticate: Some(authenticate.clone()),
-        authorise: Authorise::new(Some(networks.authority(node))),
+        authorise: authorise.clone(),
         load_limits: Arc::clone(calls.load_limits()),
         transactions: state.transactions.clone(),
         forwarder: Some(Arc::new(forwarder)),
         drops_answer: drops_answer.clone(),
-        handlers: services::handlers(&Arc::new(node.clone()), state.clone()),
+        handlers: services::handlers(&Arc::new(node.clone()), state.clone(), authorise),
     };
     // The services that follow cannot be called from within a multiplexed stream.
     let inner_middleware = Arc::new(middleware.clone());

@@ -40,6 +40,12 @@ pub(super) fn affected_scopes(base: &PendingBase<'_>, operations: &[Operation]) 
                     found.extend(slot.as_ref().and_then(derived::parse_unique_owner).map(|owner| owner.scope()));
                 }
             }
+            Operation::Reindex { key, entries } => {
+                if let Some(old) = base.record(key)? {
+                    add_record_scopes(key, &old.entries, &old.references, &mut found);
+                    add_record_scopes(key, entries, &[], &mut found);
+                }
+            }
             Operation::PutStamped { prefix, put } => {
                 add_record_scopes(prefix, &put.entries, &put.references, &mut found)
             }

@@ -10,7 +10,7 @@
 //! pairs are rebuilt from the remaining writes. So a record shows the version that the commit will give it, however often it
 //! was written in between.
 //!
-//! Only writes and deletions of single keys, and new or changed scopes, can be staged. A deleted range or a dropped
+//! Only writes, deletions and new index entries of single keys, and new or changed scopes, can be staged. A deleted range or a dropped
 //! scope could not be overlaid as pairs.
 //!
 //! Uncommitted records have the revision [`UNCOMMITTED`]. It cannot be 0, which means "there is no record" in every condition and
@@ -58,7 +58,7 @@ pub struct CommittedState<'a> {
 /// The pending writes, and the pairs that they result in.
 #[derive(Clone, Debug)]
 pub struct Pending {
-    /// The last write of each key: a put or a deletion.
+    /// The last write of each key: a put, a deletion, or new index entries.
     writes: BTreeMap<Key, Operation>,
     /// `PutStamped` operations, whose keys will contain the revision of the commit, in order.
     stamped: Vec<Operation>,
@@ -217,15 +217,15 @@ impl Pending {
         operations: &[Operation],
         limits: WriteLimits<'_>,
     ) -> Result<StageOutcome> {
-        let can_stage = |operation: &Operation| {
-            matches!(
-                operation,
-                Operation::Put { .. }
-                    | Operation::PutUntil { .. }
-                    | Operation::PutStamped { .. }
-                    | Operation::Delete { .. }
-                    | Operation::SetScope { .. }
-            )
+        let can_stage = |operation: &Operation| match operation {
+            Operation::Put { .. }
+            | Operation::PutUntil { .. }
+            | Operation::PutStamped { .. }
+            | Operation::Delete { .. }
+            | Operation::SetScope { .. } => true,
+            // It would replace the earlier write, but has no value.
+            Operation::Reindex { key, .. } => !self.writes(key),
+            _ => false,
         };
         if !operations.iter().all(can_stage) {
             return Err(Error::Refused("a change of this kind cannot be part of an open transaction".into()));
@@ -387,9 +387,10 @@ impl Pending {
     fn record_writes(&mut self, operations: &[Operation], removed: Vec<Key>) {
         for operation in operations {
             match operation {
-                Operation::Put { key, .. } | Operation::PutUntil { key, .. } | Operation::Delete { key } => {
-                    self.write(key.clone(), operation.clone())
-                }
+                Operation::Put { key, .. }
+                | Operation::PutUntil { key, .. }
+                | Operation::Reindex { key, .. }
+                | Operation::Delete { key } => self.write(key.clone(), operation.clone()),
                 Operation::PutStamped { .. } => {
                     self.bytes += codec::payload_len(operation);
                     self.stamped.push(operation.clone());

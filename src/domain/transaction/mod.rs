@@ -384,7 +384,11 @@ impl Transaction {
             Compare::Number { key, .. } if self.pending.writes(key) => {
                 Some(Compare::written_at(key.clone(), committed_revision(committed, key)?))
             }
-            Compare::Exists { key, .. } | Compare::Value { key, .. } if self.pending.writes(key) => None,
+            Compare::Exists { key, .. } | Compare::Value { key, .. } | Compare::HasEntry { key, .. }
+                if self.pending.writes(key) =>
+            {
+                None
+            }
             unchanged if self.is_on_committed_state(unchanged) => Some(unchanged.clone()),
             Compare::Scope { scope, .. } if self.pending.writes_in(*scope) => return Err(unsupported_range_guard()),
             Compare::Unchanged { start, .. } if self.pending.writes_in(start.scope()) => {

@@ -1,29 +1,27 @@
-//! The state that the consumers of a queue share on the leader: a signal for new entries, which entries each is about
-//! to take, and statistics.
+//! What the leader's writers and the owner of a queue share: a signal for new entries, the offer of a waiting consumer, and statistics.
 //!
-//! None of it is needed for safety, which rests on the guards of their proposals. It avoids polling, and races for the
-//! same entry that all but one consumer would lose.
+//! None of it is needed for safety, which rests on the guards of proposals. It avoids polling, and saves log writes.
 
 use std::{
-    collections::{HashMap, HashSet, VecDeque},
+    collections::HashMap,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
+use bytes::Bytes;
 use meshstore_api::model::Key;
 use meshstore_core::{Change, Commit};
-use tokio::{sync::Notify, time::Instant};
+use tokio::{
+    sync::{Notify, futures::Notified, oneshot},
+    time::Instant,
+};
 
 use super::lock;
 
-/// How long a survey (a scan of a queue's claims) stays valid.
-const SURVEY_LIFETIME: Duration = Duration::from_millis(500);
 /// How long an idle queue is retained after its last consumer.
 const IDLE_RETENTION: Duration = Duration::from_secs(60);
 /// With more queues than this, none is remembered without consumers.
 const MAX_IDLE_QUEUES: usize = 10_000;
-/// Maximum number of cancelled calls that a queue remembers.
-const MAX_CANCELLED: usize = 1_024;
 /// The longest expected gap between two calls of a consumer.
 const CALL_GAP: Duration = Duration::from_secs(1);
 /// How long consumers may take to find a new leader.
@@ -42,27 +40,20 @@ pub struct Queues {
 /// One queue.
 #[derive(Default)]
 pub struct Queue {
-    signal: Notify,
-    consumers: Mutex<Consumers>,
+    changed: Notify,
+    called: Notify,
+    offer: Mutex<Option<Offer>>,
+    activity: Mutex<Activity>,
 }
 
-/// What the leader remembers of the consumers of a queue.
-#[derive(Default)]
-pub struct Consumers {
-    /// The records whose state a proposal in flight will change.
-    pub reserved: HashSet<Key>,
-    /// The ids of the calls that may hold claims: those found by the last survey, and those added since.
-    pub request_ids: HashSet<u64>,
-    /// The leases that may hold claims: those found by the last survey, and those added since.
-    pub leases: HashSet<u64>,
-    /// The calls whose claim is being proposed.
-    pub claiming: HashSet<u64>,
-    last_survey: Option<Survey>,
-    /// The latest calls whose callers have stopped waiting.
-    cancelled: VecDeque<u64>,
-    /// Whether the next claim begins with the delayed entries.
-    is_turn_of_delayed: bool,
-    activity: Activity,
+/// A waiting consumer's claim on the next entry, for the writer that takes it.
+pub struct Offer {
+    /// The payload of the claimed entry.
+    pub payload: Bytes,
+    /// How long the claim lasts, in milliseconds.
+    pub claim_ms: u64,
+    /// Gets the key of the record once the outcome of the write is known. It is dropped if that stays unknown.
+    pub written: oneshot::Sender<Key>,
 }
 
 /// Consumption statistics of a queue.
@@ -106,79 +97,49 @@ impl Rate {
     }
 }
 
-struct Survey {
-    term: u64,
-    at: Instant,
-}
-
-impl Consumers {
-    /// Notes that a call may have claims.
-    pub fn add_holder(&mut self, request_id: u64, lease: u64) {
-        self.request_ids.insert(request_id);
-        self.leases.insert(lease);
-    }
-
-    /// Whether the claims must be surveyed, because they have not been for a while, or not in this term.
-    pub fn needs_survey(&self, term: u64) -> bool {
-        self.last_survey.as_ref().is_none_or(|last| last.term != term || last.at.elapsed() >= SURVEY_LIFETIME)
-    }
-
-    /// Notes that nobody waits for the response to a call any more.
-    pub fn cancel(&mut self, request_id: u64) {
-        if self.cancelled.len() == MAX_CANCELLED {
-            self.cancelled.pop_front();
-        }
-        self.cancelled.push_back(request_id);
-        self.activity.updated_at = Some(Instant::now());
-    }
-
-    /// Whether a call was cancelled.
-    pub fn is_cancelled(&self, request_id: u64) -> bool {
-        self.cancelled.contains(&request_id)
-    }
-
-    /// Whether the next claim begins with the delayed entries. The other lane is next after each [`end_turn`](Self::end_turn).
-    pub fn is_turn_of_delayed(&self) -> bool {
-        self.is_turn_of_delayed
-    }
-
-    /// Notes that a call has taken entries.
-    pub fn end_turn(&mut self) {
-        self.is_turn_of_delayed = !self.is_turn_of_delayed;
-    }
-
-    /// The statistics, for updating.
-    pub fn activity(&mut self) -> &mut Activity {
-        self.activity.updated_at = Some(Instant::now());
-        &mut self.activity
-    }
-
-    /// Notes that the claims were surveyed now.
-    pub fn set_surveyed(&mut self, term: u64) {
-        self.last_survey = Some(Survey { term, at: Instant::now() });
-    }
-}
-
 impl Queue {
-    /// Locks what is known of its consumers.
-    pub fn consumers(&self) -> MutexGuard<'_, Consumers> {
-        lock(&self.consumers)
+    /// The statistics, for updating.
+    pub fn activity(&self) -> MutexGuard<'_, Activity> {
+        let mut activity = lock(&self.activity);
+        activity.updated_at = Some(Instant::now());
+        activity
     }
 
-    /// Wakes one waiting consumer, or else the next that waits. The woken consumer wakes another if it leaves entries
-    /// in the queue.
-    pub fn wake_one(&self) {
-        self.signal.notify_one();
-    }
-
-    /// Whether a receive call is in progress.
-    pub fn has_calls(&self) -> bool {
-        self.consumers().activity.calls > 0
+    /// Wakes its owner.
+    pub fn wake(&self) {
+        self.changed.notify_one();
     }
 
     /// Waits until there may be something to take.
     pub async fn woken(&self) {
-        self.signal.notified().await;
+        self.changed.notified().await;
+    }
+
+    /// Replaces the offer, and returns the previous one unless a writer has taken it.
+    pub fn replace_offer(&self, offer: Option<Offer>) -> Option<Offer> {
+        std::mem::replace(&mut lock(&self.offer), offer)
+    }
+
+    /// Sets the number of receive calls in progress.
+    pub fn set_calls(&self, calls: u64) {
+        if lock(&self.activity).calls != calls {
+            self.activity().calls = calls;
+            self.called.notify_waiters();
+        }
+    }
+
+    /// Whether a receive call is in progress.
+    pub fn has_calls(&self) -> bool {
+        lock(&self.activity).calls > 0
+    }
+
+    /// Completes when the number of calls changes after this function was called.
+    pub fn next_call(&self) -> Notified<'_> {
+        self.called.notified()
+    }
+
+    fn is_recent(&self) -> bool {
+        lock(&self.activity).updated_at.is_some_and(|at| at.elapsed() < IDLE_RETENTION)
     }
 }
 
@@ -188,16 +149,15 @@ impl Queues {
         Arc::clone(lock(&self.by_name).entry(name.to_vec()).or_default())
     }
 
-    /// Whether a queue may have a consumer that is about to call.
-    pub fn expects_consumer(&self, queue: &Queue) -> bool {
-        let was_active = queue.consumers().activity.updated_at.is_some_and(|at| at.elapsed() < CALL_GAP);
-        was_active || lock(&self.took_over_at).is_some_and(|at| at.elapsed() < FAILOVER_GRACE)
+    /// Until when a queue may have a consumer that is about to call.
+    pub fn expects_consumer_until(&self, queue: &Queue) -> Option<Instant> {
+        let after_last_call = lock(&queue.activity).updated_at.map(|at| at + CALL_GAP);
+        after_last_call.max(lock(&self.took_over_at).map(|at| at + FAILOVER_GRACE))
     }
 
     /// Whether a queue has had a receive call lately.
     pub fn has_had_consumer(&self, name: &[u8]) -> bool {
-        let queue = lock(&self.by_name).get(name).cloned();
-        queue.is_some_and(|queue| queue.consumers().activity.updated_at.is_some_and(|at| at.elapsed() < IDLE_RETENTION))
+        lock(&self.by_name).get(name).is_some_and(|queue| queue.is_recent())
     }
 
     /// Notes that this node has become the leader.
@@ -207,52 +167,52 @@ impl Queues {
 
     /// The statistics of the queues whose names have a prefix, in order of their names.
     pub fn activity(&self, prefix: &[u8]) -> impl Iterator<Item = (Vec<u8>, Activity)> + use<> {
-        // Copied first: a consumer may hold the lock of its queue for a while, and apply must not wait for that.
         let mut queues: Vec<_> = lock(&self.by_name)
             .iter()
             .filter(|(name, _)| name.starts_with(prefix))
-            .map(|(name, queue)| (name.clone(), Arc::clone(queue)))
+            .map(|(name, queue)| (name.clone(), *lock(&queue.activity)))
             .collect();
         queues.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-        queues.into_iter().map(|(name, queue)| (name, queue.consumers().activity))
+        queues.into_iter()
     }
 
-    /// Wakes a consumer of a queue, if it has any.
-    pub fn wake_one(&self, name: &[u8]) {
+    /// Takes the offer of a queue, if it has one.
+    pub fn take_offer(&self, name: &[u8]) -> Option<Offer> {
+        lock(&self.by_name).get(name)?.replace_offer(None)
+    }
+
+    /// Wakes the owner of a queue, if it has one.
+    pub fn wake(&self, name: &[u8]) {
         if let Some(queue) = lock(&self.by_name).get(name) {
-            queue.wake_one();
+            queue.wake();
         }
     }
 
-    /// Wakes a consumer of each queue to which commits have added a record.
+    /// Wakes the owner of each queue to which commits have added a record.
     pub(super) fn committed(&self, commits: &[Commit]) {
         let mut previous_key = None;
         for change in commits.iter().flat_map(|commit| &commit.changes) {
             let Change::Record { new: Some(record), .. } = change else { continue };
             for entry in record.entries.iter().filter(|entry| entry.is_queued()) {
-                // Single messages to one queue have equal keys. One consumer can take them all, or else wakes the next.
+                // Single messages to one queue have equal keys.
                 if previous_key.replace(&entry.key) != Some(&entry.key)
                     && let Some(name) = entry.queue()
                 {
-                    self.wake_one(&name);
+                    self.wake(&name);
                 }
             }
         }
     }
 
-    /// Wakes all waiting consumers.
+    /// Wakes all owners.
     pub(super) fn wake_all(&self) {
-        for queue in lock(&self.by_name).values() {
-            queue.signal.notify_waiters();
-        }
+        lock(&self.by_name).values().for_each(|queue| queue.wake());
     }
 
     /// Forgets the queues that have had no consumer for a while.
     pub(crate) fn drop_unused(&self) {
         let mut by_name = lock(&self.by_name);
         let keeps_idle = by_name.len() <= MAX_IDLE_QUEUES;
-        let is_recent =
-            |queue: &Queue| queue.consumers().activity.updated_at.is_some_and(|at| at.elapsed() < IDLE_RETENTION);
-        by_name.retain(|_, queue| Arc::strong_count(queue) > 1 || (keeps_idle && is_recent(queue)));
+        by_name.retain(|_, queue| Arc::strong_count(queue) > 1 || (keeps_idle && queue.is_recent()));
     }
 }

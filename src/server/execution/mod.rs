@@ -24,6 +24,7 @@
 
 pub mod audit;
 pub mod fair_queue;
+mod handover;
 pub(crate) mod intercept;
 pub mod permissions;
 mod rate_limiter;
@@ -91,7 +92,7 @@ impl Caller {
     }
 
     /// The request that proposes a transaction for this caller.
-    fn request(&self, guards: Vec<Compare>, transaction: Transaction) -> Request {
+    pub(crate) fn request(&self, guards: Vec<Compare>, transaction: Transaction) -> Request {
         let permit = permissions::proposal_permit(self.permit.as_ref());
         Request { attempt: self.attempt, permit, ..Request::new(self.principal.clone(), guards, transaction) }
     }

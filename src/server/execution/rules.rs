@@ -17,12 +17,12 @@ use super::{Caller, permissions::Permit};
 impl Caller {
     /// Checks that the caller still holds the lock of its fence. That comes before the layer's decision, so that a former holder
     /// learns that it is fenced, and not what its successor has done. Errors: `Fenced`.
-    pub(super) fn check_fence(&self, view: &View) -> Result<()> {
+    pub(crate) fn check_fence(&self, view: &View) -> Result<()> {
         self.fence.as_ref().map_or(Ok(()), |fence| lock::check_fence(view, fence))
     }
 
     /// Authorises a write, and adds the guards and records that queues, leases, the fence and the audit trail need.
-    pub(super) fn complete(&self, view: &View, mut write: Write) -> Result<Write> {
+    pub(crate) fn complete(&self, view: &View, mut write: Write) -> Result<Write> {
         message::check_overwrites(view, &mut write)?;
         if let Some(permit) = &self.permit {
             self.authorise_leases(view, permit, &mut write)?;

@@ -8,7 +8,7 @@ use meshstore_core::{View, scope::Account};
 use meshstore_node::{Node, Receipt, Request};
 use tokio::{sync::Mutex, time::Instant};
 
-use super::audit::PendingEntry;
+use super::{audit::PendingEntry, handover::Handovers};
 
 /// What has become of a proposal.
 pub struct Proposed {
@@ -110,8 +110,10 @@ impl Core for Node {
         Self::read(self, mode, revision, deadline)
     }
 
-    async fn propose(&self, request: Request, deadline: Instant) -> Result<Proposed> {
+    async fn propose(&self, mut request: Request, deadline: Instant) -> Result<Proposed> {
+        let handovers = Handovers::begin(self, &mut request.transaction);
         let Receipt { outcome, location } = self.propose_for_receipt(request, deadline).await?;
+        handovers.end(self);
         Ok(Proposed { outcome, position: Some(location) })
     }
 

@@ -112,8 +112,9 @@ impl Call {
                 if let Some(upkeep) = upkeep.filter(|_| grantee.principal.is_known()) {
                     authority.count_upkeep(&grantee, upkeep)?;
                 }
-                let is_rate_limited =
-                    upkeep.is_none() && !matches!(access, Access::Known | Access::Of(_, Surface::Leases));
+                let is_rate_limited = upkeep.is_none()
+                    && !head.is_batched
+                    && !matches!(access, Access::Known | Access::Of(_, Surface::Leases));
                 match authority.may_restrict(&grantee, &needed)? {
                     true => Some(authority.authorise(grantee, needed, is_rate_limited, deadline).await?),
                     false => None,

@@ -19,6 +19,7 @@ pub(crate) mod addresses;
 pub(crate) mod audit;
 pub mod authenticate;
 pub mod authorise;
+pub(crate) mod batched;
 pub(crate) mod call;
 pub mod call_metrics;
 pub mod dispatch;

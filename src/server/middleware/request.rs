@@ -67,6 +67,8 @@ pub(crate) struct Head {
     pub(crate) is_response_unlimited: bool,
     /// Whether the edge can send an etcd range response in chunks.
     pub(crate) accepts_chunks: bool,
+    /// Whether it is part of a batch, which has been counted against the caller's quota.
+    pub(crate) is_batched: bool,
 
     /// `None` if the caller may do everything.
     pub(crate) access_check: Option<AccessCheck>,
@@ -143,6 +145,7 @@ impl Head {
             origin,
             is_response_unlimited: false,
             accepts_chunks: false,
+            is_batched: false,
             access_check: None,
             memory: Memory::default(),
             transaction: None,

@@ -236,8 +236,8 @@ impl RequiredPermissions for Streaming<v1::StoreLargeMessageRequest> {
     }
 }
 
-// The permissions were checked when the calls of the transaction were made.
-needs!(|_request, _access| vec![]; CommitTransactionRequest);
+// The permissions are checked for each call of the transaction.
+needs!(|_request, _access| vec![]; CommitTransactionRequest BatchRequest);
 
 // Joining also needs the right to renew leases. Without it a caller could replace the node's process, but not stay present itself.
 needs! {

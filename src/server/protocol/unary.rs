@@ -9,6 +9,7 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, header::CONTENT_TYPE};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, Full};
+use meshstore_api::proto::v1::CallStatus;
 use tonic::{Code, Status, body::Body};
 
 use super::{FRAME_BYTES, GRPC, frame_head};
@@ -83,6 +84,15 @@ impl http_body::Body for ResponseBody {
 
     fn is_end_stream(&self) -> bool {
         self.is_finished
+    }
+}
+
+/// The error of a call that is part of another.
+pub(crate) fn call_status(status: &Status) -> CallStatus {
+    CallStatus {
+        code: status.code().into(),
+        message: status.message().to_owned(),
+        details: Bytes::copy_from_slice(status.details()),
     }
 }
 

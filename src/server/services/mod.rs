@@ -29,6 +29,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 mod topology;
+mod transactions;
 pub mod watch;
 
 use std::sync::Arc;
@@ -36,10 +37,11 @@ use std::sync::Arc;
 use meshstore_node::Node;
 
 use self::handlers::Handlers;
+pub use self::mailbox::owner::Owners as MailboxOwners;
 use crate::{
     backup::Backups,
     execution::{audit::Trail, searches::Searches, transactions::Transactions},
-    middleware::audit::Auditor,
+    middleware::{audit::Auditor, authorise::Authorise, batched::Batched},
 };
 
 /// State that the services share, whichever listener a call arrives on. Cheap to clone.
@@ -47,6 +49,8 @@ use crate::{
 pub struct ServiceState {
     /// The open transactions.
     pub transactions: Transactions,
+    /// The owners of the mailboxes that are being consumed.
+    pub mailbox_owners: MailboxOwners,
     /// Records calls for the audit trail.
     pub trail: Trail,
     /// Statistics of queries, and the archives.
@@ -61,9 +65,9 @@ pub struct ServiceState {
     pub etcd: etcd::EtcdState,
 }
 
-/// Creates the handlers of all calls.
-pub fn handlers(node: &Arc<Node>, state: ServiceState) -> Handlers {
-    let ServiceState { transactions, trail, insight, backups, searches, console_url, etcd } = state;
+/// Creates the handlers of all calls. `authorise` checks the calls within a batch.
+pub fn handlers(node: &Arc<Node>, state: ServiceState, authorise: Authorise) -> Handlers {
+    let ServiceState { transactions, mailbox_owners, trail, insight, backups, searches, console_url, etcd } = state;
     let node = || Arc::clone(node);
     let searches = || searches.clone();
     let auditor = Auditor::new(node(), trail);
@@ -71,7 +75,7 @@ pub fn handlers(node: &Arc<Node>, state: ServiceState) -> Handlers {
     let mut handlers = Handlers::default();
     let meshes = Arc::default();
     handlers.mesh(&Arc::new(mesh::Mesh::new(node(), Arc::clone(&meshes))));
-    handlers.mailbox(&Arc::new(mailbox::Mailbox::new(node(), searches(), meshes)));
+    handlers.mailbox(&Arc::new(mailbox::Mailbox::new(node(), searches(), meshes, mailbox_owners)));
     let storage = kv::Storage::new(node(), transactions.clone(), searches());
     let audits_etcd = etcd.is_audited;
     match audits_etcd {
@@ -84,7 +88,12 @@ pub fn handlers(node: &Arc<Node>, state: ServiceState) -> Handlers {
     handlers.registry(&auditor.audited(registry::Registry::new(node(), searches())));
     handlers.migrations(&auditor.audited(migrations::Migrations::new(node(), searches())));
     let archives = insight.archives.clone();
-    handlers.erasure(&Arc::new(erasure::Erasure { node: node(), auditor: auditor.clone(), transactions, archives }));
+    handlers.erasure(&Arc::new(erasure::Erasure {
+        node: node(),
+        auditor: auditor.clone(),
+        transactions: transactions.clone(),
+        archives,
+    }));
     handlers.insight(&auditor.audited(insight::Insight::new(node(), searches(), insight)));
     handlers.policy(&auditor.audited(policy::Policy::new(node())));
     handlers.audit(&Arc::new(audit::Audit::new(node(), searches())));
@@ -96,5 +105,7 @@ pub fn handlers(node: &Arc<Node>, state: ServiceState) -> Handlers {
     handlers.consensus_log(&Arc::new(consensus_log::ConsensusLog::new(node())));
     handlers.session(&Arc::new(session::Session::new(node())));
     handlers.cluster(&Arc::new(cluster::Cluster::new(node(), backups, console_url)));
+    let calls = Batched { authorise, transactions, handlers: handlers.clone() };
+    handlers.transactions(&Arc::new(transactions::Batches { node: node(), calls }));
     handlers
 }

@@ -23,7 +23,7 @@ use crate::{
     backup::Backups,
     execution::{audit::Trail, permissions::Authority, searches::Searches, transactions::Transactions},
     middleware::{Middleware, authorise::Authorise, load_limits::LoadLimits},
-    services::{self, documents::query_stats::QueryStats, handlers, insight},
+    services::{self, documents::query_stats::QueryStats, insight},
 };
 
 const CLUSTER: &str = r#"
@@ -69,10 +69,10 @@ impl Listener for NoNetwork {
     }
 }
 
-/// A node, and the handlers of its calls.
+/// A node, and the state of its services.
 pub(super) struct SingleNode {
     pub(super) running: Running,
-    handlers: handlers::Handlers,
+    state: services::ServiceState,
     _directory: TempDir,
 }
 
@@ -86,6 +86,7 @@ impl SingleNode {
             console_url: None,
             etcd: services::etcd::EtcdState::default(),
             transactions: Transactions::default(),
+            mailbox_owners: services::MailboxOwners::default(),
             trail: Trail::new(config.cluster.audit),
             insight: insight::InsightState { queries: QueryStats::new(0, Duration::MAX), archives: None },
             backups: Backups::default(),
@@ -95,8 +96,7 @@ impl SingleNode {
             Parts { environment, observer: None, faults: Faults::default(), calls: Box::new(|_| Routes::default()) };
         let running = meshstore_node::start(parts, config).await.unwrap();
         running.node.can_be_read().await.unwrap();
-        let handlers = services::handlers(&Arc::new(running.node.clone()), state);
-        Self { running, handlers, _directory: directory }
+        Self { running, state, _directory: directory }
     }
 
     /// A new connection of somebody who may do everything.
@@ -112,8 +112,8 @@ impl SingleNode {
 
     async fn serve(&self, authorise: Authorise, principal: Principal) -> Channel {
         let load_limits = LoadLimits::new(limits::CALLS_PER_PRINCIPAL);
-        let routes = Arc::new(Middleware { authorise, ..Middleware::plain(load_limits, self.handlers.clone()) })
-            .routes(principal);
+        let handlers = services::handlers(&Arc::new(self.running.node.clone()), self.state.clone(), authorise.clone());
+        let routes = Arc::new(Middleware { authorise, ..Middleware::plain(load_limits, handlers) }).routes(principal);
         let (client_io, server_io) = tokio::io::duplex(1 << 16);
         let server = Server::builder().add_routes(routes);
         tokio::spawn(server.serve_with_incoming(tokio_stream::iter([Ok::<_, io::Error>(server_io)])));

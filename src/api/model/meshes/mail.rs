@@ -107,6 +107,12 @@ pub struct Mail {
 }
 
 impl Mail {
+    /// Mail without sender and receiver, to which options can be added. A mailbox's `send`, `route`, `request` and `publish` take it in
+    /// place of the content.
+    pub fn of(content: impl Into<Bytes>) -> Self {
+        Self::new("", "", content)
+    }
+
     /// A message whose id and timestamp the store sets.
     pub fn new(from: impl Into<String>, to: impl Into<String>, content: impl Into<Bytes>) -> Self {
         Message { from: from.into(), to: to.into(), content: content.into(), ..Message::default() }.into()
@@ -207,6 +213,12 @@ impl Mail {
 }
 
 /// Sends a message to its receiver with its envelope, except for the subject: only [`Mail::publication`] publishes.
+impl<T: Into<Bytes>> From<T> for Mail {
+    fn from(content: T) -> Self {
+        Self::of(content)
+    }
+}
+
 impl From<Message> for Mail {
     fn from(mut message: Message) -> Self {
         message.envelope.subject.clear();

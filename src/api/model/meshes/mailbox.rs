@@ -18,6 +18,8 @@ pub struct Receive {
     /// A random number that all attempts of the call share, so that a retry gets the messages claimed by an attempt
     /// whose response was lost; 0: none.
     pub request_id: u64,
+    /// Whether the messages may wait in the consumer's buffer.
+    pub prefetch: bool,
 }
 
 /// A message that a consumer has claimed.
@@ -29,6 +31,8 @@ pub struct ClaimedMessage {
     pub token: u64,
     /// How many times it was delivered, including this one.
     pub delivery_count: u32,
+    /// How many of the earlier deliveries were prefetched and lost, and so do not count as attempts.
+    pub excused_deliveries: u32,
     /// How long the claim lasts, in milliseconds.
     pub claim_ms: u64,
 }

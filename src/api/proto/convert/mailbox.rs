@@ -6,14 +6,13 @@ use crate::{
     model::{
         mailbox::{
             Claim, ClaimedMessage, DeadLetter, DiscardedMail, MailboxActivity, MailboxSettings, MailboxStatus,
-            MailboxTotals, MessageFate, MessageHop, MessageTrace, Receive, WhenFull,
+            MailboxTotals, MessageFate, MessageHop, MessageTrace, WhenFull,
         },
         mesh::{Message, Stored},
     },
 };
 
 convert_struct!(Claim <=> Claim { id, token });
-convert_struct!(Receive <=> ReceiveRequest { mailbox, max_messages, wait_ms, claim_ms, lease, request_id });
 convert_struct!(DiscardedMail <=> DiscardedMail { dropped, expired, missed });
 convert_struct!(MailboxActivity <=> MailboxActivity {
     mailbox, consumers, deliveries_per_second, acknowledgements_per_second, redeliveries_per_second,
@@ -53,10 +52,10 @@ fn stored_message(
 }
 
 impl From<ClaimedMessage> for v1::Delivery {
-    fn from(ClaimedMessage { stored, token, delivery_count, claim_ms }: ClaimedMessage) -> Self {
+    fn from(ClaimedMessage { stored, token, delivery_count, excused_deliveries, claim_ms }: ClaimedMessage) -> Self {
         let version = Some(version_of(&stored));
         let (message, envelope) = split_envelope(stored.value);
-        Self { message, version, token, delivery_count, claim_ms, envelope }
+        Self { message, version, token, delivery_count, claim_ms, envelope, excused_deliveries }
     }
 }
 
@@ -64,8 +63,14 @@ impl TryFrom<v1::Delivery> for ClaimedMessage {
     type Error = Error;
 
     fn try_from(delivery: v1::Delivery) -> Result<Self> {
-        let v1::Delivery { message, version, token, delivery_count, claim_ms, envelope } = delivery;
-        Ok(Self { stored: stored_message(message, envelope, version)?, token, delivery_count, claim_ms })
+        let v1::Delivery { message, version, token, delivery_count, claim_ms, envelope, excused_deliveries } = delivery;
+        Ok(Self {
+            stored: stored_message(message, envelope, version)?,
+            token,
+            delivery_count,
+            excused_deliveries,
+            claim_ms,
+        })
     }
 }
 

@@ -65,10 +65,18 @@ pub(super) struct Deliveries {
     /// The principal that holds the claim; empty if it is not known. A payload with one begins with [`WITH_CONSUMER`].
     #[serde(skip)]
     pub(super) consumer: String,
+    /// How many deliveries were prefetched and lost. A payload with any begins with [`WITH_PREFETCH`].
+    #[serde(skip)]
+    pub(super) excused: u32,
+    /// Whether the claim is one of several that wait in a consumer's buffer. Then the payload begins with [`WITH_PREFETCH`].
+    #[serde(skip)]
+    pub(super) is_prefetched: bool,
 }
 
 /// Marks a payload that ends with the consumer. No encoded number begins with this byte.
 const WITH_CONSUMER: &[u8] = b"\xFF";
+/// Marks a payload that ends with the consumer, `excused` and `is_prefetched`. No encoded `u32` begins with this byte.
+const WITH_PREFETCH: &[u8] = b"\xFE";
 
 /// The `reason` stored when a message's last consumer did not respond. Frozen, since it decides whether the message is
 /// delivered alone.
@@ -82,7 +90,18 @@ impl Deliveries {
 
     /// The payload as it was before this claim. Used when a delivery must not be counted.
     pub(super) fn undone(&self) -> Self {
-        Self { reason: self.reason.clone(), ..Self::counted(self.count.saturating_sub(1)) }
+        Self { reason: self.reason.clone(), excused: self.excused, ..Self::counted(self.count.saturating_sub(1)) }
+    }
+
+    /// The payload after this claim has ended without an acknowledgement.
+    pub(super) fn failed(&self, reason: &str) -> Self {
+        let excused = self.excused + u32::from(self.is_prefetched && reason == LOST_CLAIM);
+        Self { reason: reason.into(), excused, ..Self::counted(self.count) }
+    }
+
+    /// The deliveries that count towards a limit.
+    pub(super) fn attempts(&self) -> u32 {
+        self.count.saturating_sub(self.excused)
     }
 
     /// Whether the next delivery may crash its consumer. A message that was nacked did not crash its last consumer.
@@ -95,6 +114,10 @@ impl Deliveries {
             return Ok(Self::default());
         }
         let damaged = |error| view.fault(Fault::new(format!("a queue entry is damaged: {error}")));
+        if let Some(payload) = payload.strip_prefix(WITH_PREFETCH) {
+            let (deliveries, consumer, excused, is_prefetched) = codec::decode_payload(payload).map_err(damaged)?;
+            return Ok(Self { consumer, excused, is_prefetched, ..deliveries });
+        }
         let Some(payload) = payload.strip_prefix(WITH_CONSUMER) else {
             return codec::decode_payload(payload).map_err(damaged);
         };
@@ -102,9 +125,12 @@ impl Deliveries {
         Ok(Self { consumer, ..deliveries })
     }
 
-    fn encode(&self) -> Bytes {
+    pub(super) fn encode(&self) -> Bytes {
         if *self == Self::default() {
             Bytes::new()
+        } else if self.excused > 0 || self.is_prefetched {
+            let fields = (self, &self.consumer, self.excused, self.is_prefetched);
+            [WITH_PREFETCH, &codec::encode_payload(&fields)].concat().into()
         } else if self.consumer.is_empty() {
             codec::encode_payload(self).into()
         } else {
@@ -299,15 +325,15 @@ pub(super) fn with_state(entries: &[Entry], state: &QueueEntry) -> Vec<Entry> {
     entries.iter().filter(|entry| !entry.is_ordered_by_arrival()).cloned().chain(state.entries()).collect()
 }
 
-/// The mailboxes in which a write makes stored messages ready. That emits no event, so apply wakes no consumer.
-pub fn readied(write: &Write) -> BTreeSet<String> {
-    let entries = write.transaction.then.iter().flat_map(|operation| match operation {
+/// The mailboxes in which operations make stored messages ready or delayed. That emits no event, so apply wakes no consumer.
+pub fn requeued(operations: &[Operation]) -> BTreeSet<Vec<u8>> {
+    let entries = operations.iter().flat_map(|operation| match operation {
         Operation::Reindex { entries, .. } => entries.as_slice(),
         _ => &[],
     });
     entries
-        .filter(|entry| entry.scope == INDEX_MESSAGE_READY)
-        .filter_map(|entry| index::first_name(&entry.key))
+        .filter(|entry| matches!(entry.scope, INDEX_MESSAGE_READY | INDEX_MESSAGE_DELAYED))
+        .filter_map(Entry::queue)
         .collect()
 }
 
@@ -419,6 +445,8 @@ mod tests {
             Deliveries { count: 1, token: 2, lease: 3, request_id: 4, reason: "r".into(), ..Deliveries::default() };
         let with_consumer = Deliveries { consumer: "c".into(), ..deliveries.clone() };
         let named = QueueEntry { state: State::Claimed { until_ms: 258 }, deliveries: with_consumer, ..new.clone() };
+        let excused = Deliveries { excused: 5, is_prefetched: true, ..named.deliveries.clone() };
+        let prefetched = QueueEntry { deliveries: excused, ..named.clone() };
         let in_transit = QueueEntry { ordering_key: "k".into(), first_mailbox: Some("f".into()), ..new.clone() };
         let order_entry = in_transit.order_entry().unwrap();
         assert_eq!((order_entry.scope, order_entry.key.as_ref()), (257, &b"f\0\x01k\0\x01\0\0\0\x02"[..]));
@@ -431,6 +459,7 @@ mod tests {
             (new, 512, &b"m\0\x01\0\0\0\x02"[..], &b""[..]),
             (claimed, 513, b"m\0\x01\0\0\0\0\0\0\x01\x02\0\0\0\x02", b"\x01\x02\x03\x04\x01r"),
             (named, 513, b"m\0\x01\0\0\0\0\0\0\x01\x02\0\0\0\x02", b"\xFF\x01\x02\x03\x04\x01r\x01c"),
+            (prefetched, 513, b"m\0\x01\0\0\0\0\0\0\x01\x02\0\0\0\x02", b"\xFE\x01\x02\x03\x04\x01r\x01c\x05\x01"),
             (in_transit, 512, b"m\0\x01\0\0\0\x02", b""),
             (parked, 517, b"m\0\x01d\0\x01\0\0\0\x02", b""),
             (blocked, 516, b"m\0\x01k\0\x01\0\0\0\x02", b""),

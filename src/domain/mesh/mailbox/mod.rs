@@ -18,7 +18,8 @@
 //!
 //! Claims and delays expire lazily. An expired claim is refused, and the next consumer that polls the mailbox [requeues
 //! the message](receive::requeue) or claims it. A message is *blocked* while an earlier one has its [ordering
-//! key](ordering), and *parked* while no [path](routing) leads to its destination.
+//! key](ordering), and *parked* while no [path](routing) leads to its destination. If a consumer waits, a message can
+//! [arrive claimed](handover).
 //!
 //! A mailbox is identified by an address, which belongs to a mesh node or to nobody ([`crate::topology::owners`]). Changes of the
 //! topology never touch mail: a removal only [suspends](suspension) a mailbox.
@@ -32,6 +33,7 @@ mod enqueue;
 mod entry;
 pub(super) mod envelope;
 mod expiry;
+pub mod handover;
 pub mod metered;
 pub mod moves;
 mod ordering;
@@ -49,7 +51,7 @@ pub mod trace;
 pub mod usage;
 
 pub use enqueue::enqueue;
-pub use entry::readied;
+pub use entry::requeued;
 pub use expiry::Expire;
 use meshstore_api::{Result, limits};
 use meshstore_core::View;

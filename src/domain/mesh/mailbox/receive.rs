@@ -3,6 +3,9 @@
 //! A consumer alternates between two lanes: the ready messages, and the delayed ones that are due. So neither can
 //! starve the other, however many messages keep coming back from a delay.
 //!
+//! A consumer that crashes loses all its claims. If they were a prefetched batch, nobody knows which message its handler had, so
+//! none is charged an attempt, and each comes alone the next time. So a poison message takes no others with it.
+//!
 //! Guards keep two consumers from getting the same message. To avoid constant contention for the same messages, the
 //! leader passes each call the messages that other calls are about to change (`reserved`).
 
@@ -21,7 +24,7 @@ use meshstore_core::{View, queue::QueueLengths, view::IndexEntry};
 use super::{
     BATCH_BYTES, MIN_WALL_MS, Now, check_mailbox,
     entry::{self, Deliveries, IndexKey, LOST_CLAIM, QueuedMessage, State},
-    expiry, ordering, settings,
+    expiry, handover, ordering, settings,
     settle::release_claimed,
 };
 use crate::{Write, check::check_count, lease, list::Range, mesh::message, topology::owners};
@@ -69,8 +72,8 @@ pub struct Claimed {
     pub keys: Vec<Key>,
     /// The messages delivered to the caller, in order of arrival.
     pub mail: Vec<ClaimedMessage>,
-    /// Whether it may have left messages that another call can claim now.
-    pub leaves_more: bool,
+    /// A message that was claimed out of turn, and that the write releases.
+    pub withheld: Option<ClaimedMessage>,
 }
 
 /// The result of a scan of all claims in a mailbox.
@@ -142,23 +145,43 @@ pub(super) fn claimed_by(
     entry::arrived_until(view, mailbox, &[INDEX_MESSAGE_CLAIMED], u64::MAX, selects)
 }
 
-/// The messages that an earlier attempt of a call has claimed, if their claims have not expired. `now_ms` is the
-/// current log time.
-pub fn resume(view: &View, request: &Receive, now_ms: u64) -> Result<Vec<ClaimedMessage>> {
-    let is_own = |claim: &Deliveries| claim.request_id == request.request_id && claim.lease == request.lease;
-    let mut messages = claimed_by(view, &request.mailbox, is_own)?;
+/// Delivers the messages that were claimed for a call before it is decided: the one that was [handed over](super::handover), or
+/// else those of an earlier attempt. Expired claims are left out.
+///
+/// Errors: `NotFound` for the lease.
+pub fn resume(view: &View, request: &Receive, handed_over: Option<(&Key, u64)>, now: Now) -> Result<Claimed> {
+    let mut messages = match handed_over {
+        Some((key, token)) => {
+            let message = QueuedMessage::find(view, &request.mailbox, key.clone())?;
+            Vec::from_iter(message.filter(|message| message.entry.deliveries.token == token))
+        }
+        None => {
+            let is_own = |claim: &Deliveries| claim.request_id == request.request_id && claim.lease == request.lease;
+            claimed_by(view, &request.mailbox, is_own)?
+        }
+    };
+    if request.lease != 0 {
+        lease::check_exists(view, request.lease)?;
+    }
     messages.sort_by_key(QueuedMessage::position);
-    let mut mail = Vec::new();
+    let mut resumed = Claimed::default();
     let mut bytes = 0;
     for message in messages.iter().take(max_messages(request)) {
         let State::Claimed { until_ms } = message.entry.state else { continue };
-        if until_ms > now_ms && bytes < limits::PAGE_BYTES {
-            let delivery = deliver(view, message, &message.entry.deliveries, until_ms - now_ms)?;
+        if until_ms > now.log_time_ms && bytes < limits::PAGE_BYTES {
+            let delivery = deliver(view, message, &message.entry.deliveries, until_ms - now.log_time_ms)?;
             bytes += delivered_bytes(message, &delivery);
-            mail.push(delivery);
+            resumed.mail.push(delivery);
         }
     }
-    Ok(mail)
+    if let ([only], [_]) = (messages.as_slice(), resumed.mail.as_slice())
+        && handover::is_out_of_turn(view, only, now)?
+    {
+        only.change_state(&mut resumed.write, State::Ready, only.entry.deliveries.undone());
+        resumed.keys.push(only.key.clone());
+        resumed.withheld = resumed.mail.pop();
+    }
+    Ok(resumed)
 }
 
 fn deliver(view: &View, message: &QueuedMessage, claim: &Deliveries, claim_ms: u64) -> Result<ClaimedMessage> {
@@ -167,7 +190,8 @@ fn deliver(view: &View, message: &QueuedMessage, claim: &Deliveries, claim_ms: u
     for name in [&mut stored.value.from, &mut stored.value.envelope.origin] {
         *name = owners::seen_from(view, &message.entry.mailbox, std::mem::take(name))?;
     }
-    Ok(ClaimedMessage { stored, token: claim.token, delivery_count: claim.count, claim_ms })
+    let Deliveries { token, count: delivery_count, excused: excused_deliveries, .. } = *claim;
+    Ok(ClaimedMessage { stored, token, delivery_count, excused_deliveries, claim_ms })
 }
 
 /// The size of a delivery for its consumer, which also fetches large content.
@@ -231,7 +255,7 @@ impl Claiming<'_> {
     }
 
     fn claim_among(&self, view: &View, candidates: &[IndexEntry], max_count: usize) -> Result<Claimed> {
-        let Receive { mailbox, lease, request_id, claim_ms, .. } = self.request;
+        let Receive { mailbox, lease, claim_ms, prefetch, .. } = self.request;
         let mut claimed = Claimed::default();
         if *lease != 0 {
             lease::check_exists(view, *lease)?;
@@ -267,35 +291,44 @@ impl Claiming<'_> {
                 continue;
             }
             let earlier = &message.entry.deliveries;
-            let count = earlier.count.saturating_add(1);
+            let claim = self.claim_after(earlier);
             // A consumer that crashes loses all its claims. So a possible poison message gets its last delivery alone,
             // or the rest of the batch could be dead-lettered with it.
-            let is_delivered_alone = earlier.may_be_poison() && settings.max_deliveries.is_some_and(|max| count >= max);
+            let is_last = settings.max_deliveries.is_some_and(|max| claim.attempts() >= max);
+            let is_delivered_alone = earlier.may_be_poison() && (is_last || (*prefetch && earlier.count > 0));
             if is_delivered_alone && !deliveries.is_empty() {
                 break;
             }
-            let reason = earlier.reason.clone();
-            let consumer = if self.now.is_upgraded { self.consumer.into() } else { String::new() };
-            let claim =
-                Deliveries { count, token: self.token, lease: *lease, request_id: *request_id, reason, consumer };
             let mail = deliver(view, &message, &claim, claim_ms)?;
             bytes += delivered_bytes(&message, &mail);
-            deliveries.push((message.position(), mail));
-            message.change_state(
-                &mut claimed.write,
-                State::Claimed { until_ms: self.now.log_time_ms + claim_ms },
-                claim,
-            );
-            claimed.keys.push(message.key);
+            deliveries.push((message, claim, mail));
             if is_delivered_alone {
                 break;
             }
         }
-        claimed.leaves_more = candidates.len() >= max_count || claimed.keys.len() < candidates.len();
         expiry::discard(view, &mut claimed.write, &expired, self.now)?;
-        deliveries.sort_by_key(|(position, _)| *position);
-        claimed.mail = deliveries.into_iter().map(|(_, mail)| mail).collect();
+        deliveries.sort_by_key(|(message, ..)| message.position());
+        let is_prefetched = *prefetch && self.now.is_upgraded && deliveries.len() > 1;
+        let state = State::Claimed { until_ms: self.now.log_time_ms + claim_ms };
+        for (message, claim, mail) in deliveries {
+            message.change_state(&mut claimed.write, state, Deliveries { is_prefetched, ..claim });
+            claimed.keys.push(message.key);
+            claimed.mail.push(mail);
+        }
         Ok(claimed)
+    }
+
+    /// The payload of this call's claim on a message.
+    pub(super) fn claim_after(&self, earlier: &Deliveries) -> Deliveries {
+        Deliveries {
+            count: earlier.count.saturating_add(1),
+            token: self.token,
+            lease: self.request.lease,
+            request_id: self.request.request_id,
+            consumer: if self.now.is_upgraded { self.consumer.into() } else { String::new() },
+            is_prefetched: false,
+            ..earlier.clone()
+        }
     }
 
     /// Up to `max_count` messages that are not reserved, taken alternately from the two lanes.

@@ -18,7 +18,7 @@ use meshstore_api::{
     limits,
     model::{
         Key, Record, ScopeId, keyspace, kind,
-        mail::{Mail, request_of},
+        mail::{Envelope, Mail, request_of},
         transaction::{Compare, Operation, Put},
     },
 };
@@ -30,7 +30,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::{
     Now,
     entry::QueuedMessage,
-    expiry,
+    expiry, ordering,
     send::{Outbox, SendContext, ServiceLookup},
     topics,
 };
@@ -83,6 +83,11 @@ impl Request {
             return Err(Error::invalid("request_id", "", format!("must have {ID_BYTES} bytes")));
         }
         check_range("timeout_ms", timeout_ms, 1..=limits::REQUEST_TIMEOUT_MAX_MS)?;
+        let Envelope { headers, correlation_id, ordering_key, .. } = mail.message.envelope.clone();
+        if mail.message.envelope != (Envelope { headers, correlation_id, ordering_key, ..Envelope::default() }) {
+            let rule = "of a request may have only headers, a correlation id and an ordering key";
+            return Err(Error::invalid("envelope", "", rule));
+        }
         let id = xxh3_128(&[request_id, mail.message.from.as_bytes()].concat());
         mail.ttl_ms = timeout_ms;
         let outbox = Outbox::of_request(mail, SendContext { call_id: id, ..context })?;
@@ -104,14 +109,18 @@ impl Request {
         Ok(view.record(&self.key())?.is_some_and(|record| record.version > UNTOUCHED_VERSION))
     }
 
-    /// The write that sends it, if it has no record yet. Errors: those of `resolve` and of sending.
+    /// The write that sends it, if it has no record yet. Errors: `AlreadyExists` for a duplicate; those of `resolve` and of
+    /// sending.
     pub fn send(&self, view: &View, resolve: impl Fn(ServiceLookup<'_>) -> Result<String>) -> Result<Write> {
         // The id is derived from the caller's input, so it must not be able to overwrite another sender's message.
         let id = topics::id_text(self.id);
         if view.record(&message::key(&id)?)?.is_some() {
             return Err(Error::already_exists(kind::MESSAGE, id));
         }
-        let (mut write, _) = self.outbox.with_receivers(resolve)?.decide(view, &[], Now::default())?;
+        let (mut write, receipts) = self.outbox.with_receivers(resolve)?.decide(view, &[], Now::default())?;
+        if let Some(original) = receipts.into_iter().find(|receipt| receipt.duplicate) {
+            return Err(Error::already_exists(kind::MESSAGE, original.id));
+        }
         write.guards.push(Compare::Exists { key: self.key(), exists: false });
         write.transaction.then.push(put(self.id, &RequestState::Pending, self.timeout_ms + GRACE_MS));
         Ok(write)
@@ -125,7 +134,9 @@ impl Request {
             return Ok(None);
         }
         write.transaction.then.push(put(self.id, &RequestState::TimedOut, GRACE_MS));
-        write.transaction.then.push(Operation::Delete { key: message::key(&topics::id_text(self.id))? });
+        let key = message::key(&topics::id_text(self.id))?;
+        write.transaction.then.push(Operation::Delete { key: key.clone() });
+        ordering::unblock_successors(view, &mut write, QueuedMessage::read(view, key)?.as_slice())?;
         Ok(Some(write))
     }
 }

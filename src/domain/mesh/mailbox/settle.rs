@@ -166,7 +166,7 @@ pub fn commit(
         // Mail with the id of an acknowledged message forwards it.
         write.chosen_ids.remove(&message.key);
     }
-    if !changes.transaction.then.is_empty() || !outbox.only_forwards() {
+    if !changes.transaction.then.is_empty() || !outbox.only_forwards() || view.is_uncommitted() {
         request::record_effects(view, &mut write, &acknowledged, now_ms)?;
     }
     delete(view, &mut write, &acknowledged)?;
@@ -260,8 +260,8 @@ pub(super) fn release_claimed(
     let mut notices = Arrivals::new(view, now, false);
     let mut dead_letters = Vec::new();
     for message in messages {
-        let deliveries = Deliveries { reason: reason.into(), ..Deliveries::counted(message.entry.deliveries.count) };
-        if state != State::Dead && max_deliveries.is_none_or(|max| deliveries.count < max) {
+        let deliveries = message.entry.deliveries.failed(reason);
+        if state != State::Dead && max_deliveries.is_none_or(|max| deliveries.attempts() < max) {
             message.change_state(write, state, deliveries);
             continue;
         }

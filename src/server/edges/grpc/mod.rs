@@ -55,15 +55,16 @@ pub(crate) fn forwarded_routes(
     authority: Option<Arc<Authority>>,
     load_limits: &Arc<LoadLimits>,
 ) -> Routes {
+    let authorise = Authorise::new(authority);
     let middleware = Middleware {
         metrics: None,
         authenticate: None,
-        authorise: Authorise::new(authority),
+        authorise: authorise.clone(),
         load_limits: Arc::clone(load_limits),
         transactions: state.transactions.clone(),
         forwarder: None,
         drops_answer: None,
-        handlers: handlers(node, state),
+        handlers: handlers(node, state, authorise),
     };
     Routes::from(axum::Router::new().fallback_service(AcceptForwarded.layer(Grpc(Arc::new(middleware)))))
 }

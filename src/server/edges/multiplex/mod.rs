@@ -36,7 +36,7 @@ use http::{HeaderName, HeaderValue, Uri, header};
 use meshstore_api::{
     Error, limits,
     model::trace::{TRACEPARENT, TraceParent},
-    proto::v1::{CallHeader, CallStatus, MultiplexRequest, MultiplexResponse, MultiplexedAnswer, MultiplexedCall},
+    proto::v1::{CallHeader, MultiplexRequest, MultiplexResponse, MultiplexedAnswer, MultiplexedCall},
 };
 use tokio::{
     sync::{oneshot, watch},
@@ -53,7 +53,7 @@ use crate::{
     protocol::{
         methods::MULTIPLEX_PATH,
         timeout::{self, TIMEOUT},
-        unary::Framed,
+        unary::{Framed, call_status},
     },
 };
 
@@ -314,13 +314,5 @@ impl Future for InFlight {
             Ok(response) => MultiplexedAnswer { number, response: response.into_message(), status: None },
             Err(status) => MultiplexedAnswer { number, response: Bytes::new(), status: Some(call_status(&status)) },
         })
-    }
-}
-
-fn call_status(status: &Status) -> CallStatus {
-    CallStatus {
-        code: status.code().into(),
-        message: status.message().to_owned(),
-        details: Bytes::copy_from_slice(status.details()),
     }
 }

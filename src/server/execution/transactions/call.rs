@@ -34,6 +34,8 @@ pub struct TransactionCall<'a, H: TransactionHost> {
     store: &'a H,
     transactions: Transactions,
     slot: Arc<OpenTransaction>,
+    /// The committed state that the call reads; `None` if each read shows the newest.
+    snapshot: Option<Arc<View>>,
     /// A lock that must still be held when this call's writes are committed.
     fence: Option<Fence>,
     /// Reads since the last write.
@@ -56,13 +58,20 @@ impl<'a, H: TransactionHost> TransactionCall<'a, H> {
         let reads = std::sync::Mutex::default();
         let abort_reason = Arc::default();
         let counts_reads = AtomicBool::new(false);
-        Self { store, transactions, slot, fence, reads, counts_reads, abort_reason, _turn: turn }
+        let snapshot = slot.snapshot.clone();
+        Self { store, transactions, slot, snapshot, fence, reads, counts_reads, abort_reason, _turn: turn }
     }
 
     /// The revision that all reads show; `None` if each shows the newest state.
     pub fn revision(&self) -> Option<u64> {
-        let transaction = lock(&self.slot.transaction);
-        transaction.is_serializable().then(|| transaction.revision())
+        self.snapshot.as_ref().map(|snapshot| snapshot.revision())
+    }
+
+    /// Makes this call decide on the newest state. That is for a write whose guards cover all that it reads, and which would be
+    /// refused on an older state, such as an acknowledgement after its claim was extended.
+    pub(crate) fn read_newest(&mut self) -> Result<()> {
+        self.snapshot = Some(Arc::new(self.store.local_view()?));
+        Ok(())
     }
 
     /// Makes the commit depend on the permissions of this call.
@@ -75,7 +84,7 @@ impl<'a, H: TransactionHost> TransactionCall<'a, H> {
 
     /// The committed state that the next call reads, unless it asks for a fresher one.
     fn base(&self) -> Result<Arc<View>> {
-        match &self.slot.snapshot {
+        match &self.snapshot {
             Some(snapshot) => Ok(Arc::clone(snapshot)),
             None => Ok(Arc::new(self.store.local_view()?)),
         }
@@ -130,7 +139,8 @@ impl<'a, H: TransactionHost> TransactionCall<'a, H> {
         }
     }
 
-    fn abort(&self, reason: String) -> Error {
+    /// Ends the transaction, and returns the error for its later calls.
+    pub(crate) fn abort(&self, reason: String) -> Error {
         let reason = format!("{reason}; nothing of it was written");
         self.transactions.end(&self.slot, Ending::Aborted(reason.clone()));
         Error::TransactionAborted(reason)

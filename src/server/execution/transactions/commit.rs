@@ -10,7 +10,7 @@ use meshstore_api::{
     Error, Result,
     model::{Outcome, ReadMode, Refusal, ScopeId, key, lease::Fence, transaction::Compare},
 };
-use meshstore_core::{index_range, pending::CommittedState, view::Source};
+use meshstore_core::{index_range, pending::CommittedState, results::CallResult, view::Source};
 use meshstore_domain::{Meaning, lock as fencing, transaction};
 use meshstore_node::Request;
 use meshstore_platform::sabotage::Bug;
@@ -24,6 +24,15 @@ const MAX_PROPOSALS: usize = 4;
 
 /// The result of a commit that no further attempt can change.
 type FinalResult = Result<u64>;
+
+/// How a transaction is committed.
+#[derive(Clone, Debug, Default)]
+pub struct CommitOptions {
+    /// Whether it is committed although one of its calls was refused.
+    pub despite_refusals: bool,
+    /// What the session keeps for a retry.
+    pub result: Option<CallResult>,
+}
 
 impl Transactions {
     /// Commits a transaction. Returns the revision that contains its writes, or the one that it read if it wrote nothing.
@@ -40,7 +49,7 @@ impl Transactions {
         store: &H,
         caller: Caller,
         id: &str,
-        despite_refusals: bool,
+        CommitOptions { despite_refusals, result }: CommitOptions,
     ) -> Result<u64> {
         let lookup = self.find(store, id, &caller.principal)?;
         let Lookup::Open(slot) = lookup else { return self.resolve_repeated_commit(store, &caller, lookup, id).await };
@@ -87,7 +96,7 @@ impl Transactions {
             return Ok(revision);
         }
         let is_in_doubt = phase != Phase::Open;
-        self.propose_commit(store, &caller, &slot, is_in_doubt).await
+        self.propose_commit(store, &caller, &slot, result, is_in_doubt).await
     }
 
     /// `is_in_doubt`: whether an earlier attempt of the commit may have been applied.
@@ -96,6 +105,7 @@ impl Transactions {
         store: &H,
         caller: &Caller,
         slot: &Arc<OpenTransaction>,
+        result: Option<CallResult>,
         mut is_in_doubt: bool,
     ) -> Result<u64> {
         let Caller { deadline, fence, .. } = caller.clone();
@@ -107,7 +117,8 @@ impl Transactions {
         for _ in 0..MAX_PROPOSALS {
             // Each call has applied the rules to its own writes. The commit depends on the permissions of them all.
             let permit = proposal_permit(lock(&slot.permit).as_ref());
-            let request = Request { permit, ..caller.request(guards.clone(), transaction.clone()) };
+            let request = caller.request(guards.clone(), transaction.clone());
+            let request = Request { permit, term: Some(slot.id.term), result: result.clone(), ..request };
             // This is set before anything is sent, so that it is right if the caller gives up while waiting.
             *lock(&slot.phase) = Phase::InDoubt(call_id(caller));
             let outcome = match store.propose(request, deadline).await {
@@ -249,7 +260,7 @@ fn end_ranges_at_last_entry(guards: &mut [Compare], slot: &OpenTransaction) {
 }
 
 /// Identifies a call by its session and sequence number.
-fn call_id(caller: &Caller) -> Option<CallId> {
+pub(super) fn call_id(caller: &Caller) -> Option<CallId> {
     caller.attempt.map(|attempt| CallId { session: attempt.session, sequence: attempt.sequence })
 }
 
@@ -260,7 +271,7 @@ fn aborted(reason: &str) -> Error {
 /// Closes the call in the log, and returns `error` as its result; or that of an earlier attempt, if one was executed.
 ///
 /// Errors: those of a write. Then the outcome of the commit is still not known.
-async fn close_call<H: TransactionHost>(store: &H, caller: &Caller, error: Error) -> Result<FinalResult> {
+pub(super) async fn close_call<H: TransactionHost>(store: &H, caller: &Caller, error: Error) -> Result<FinalResult> {
     let Caller { principal, attempt, deadline, .. } = caller.clone();
     let Some(attempt) = attempt else { return Ok(Err(error)) };
     match store.refuse(principal, attempt, error.to_string(), deadline).await? {

@@ -20,6 +20,7 @@
 //! **Limits** apply to the number of open transactions, in total and for each principal, to the memory they use, and to the time
 //! that each may stay open. How a transaction ended is remembered for a while, so that a late call gets a useful response.
 
+mod batch;
 mod call;
 mod commit;
 mod expiry;
@@ -53,9 +54,10 @@ use meshstore_domain::{lock as fencing, transaction::Transaction};
 use meshstore_node::Node;
 use tokio::time::Instant;
 
+pub(crate) use self::batch::BatchProgress;
 use self::id::{Id, invalid};
 use self::key_turns::KeyTurns;
-pub use self::{call::TransactionCall, target::Target};
+pub use self::{call::TransactionCall, commit::CommitOptions, target::Target};
 use super::{Core, audit::PendingEntry, permissions::Permit};
 
 /// The retry delay for a caller that found too many transactions open, in milliseconds.
@@ -190,6 +192,8 @@ struct OpenTransaction {
     audit_entries: Mutex<Vec<PendingEntry>>,
     /// Locked by the call that is being executed.
     turn: Arc<tokio::sync::Mutex<()>>,
+    /// Locked by the batch that is being executed.
+    batch: Arc<tokio::sync::Mutex<BatchProgress>>,
     transaction: Mutex<Transaction>,
     /// The first change in the transaction that was refused, and why. The commit is then refused, too, unless the
     /// client sets `despite_refusals`.
@@ -223,6 +227,9 @@ pub struct Options {
     pub isolation: Isolation,
     /// How long it stays open, in milliseconds; 0: the default.
     pub timeout_ms: u64,
+    /// Whether it begins without asking a quorum, and so may read a stale state. Then nothing that it has read may be shown before its
+    /// commit was applied, or its leader was [confirmed](Transactions::confirm).
+    pub is_provisional: bool,
 }
 
 /// The result of looking up a transaction by its id.
@@ -249,7 +256,7 @@ impl Transactions {
         &self,
         store: &H,
         principal: &str,
-        Options { isolation, timeout_ms }: Options,
+        Options { isolation, timeout_ms, is_provisional }: Options,
         deadline: Instant,
     ) -> Result<TransactionStart> {
         let timeout_ms = if timeout_ms == 0 { limits::TRANSACTION_TIMEOUT_DEFAULT_MS } else { timeout_ms };
@@ -259,11 +266,16 @@ impl Transactions {
         }
         // The linearizable read ensures that the transaction sees every write acknowledged before. Its view expires at
         // the call's deadline, so a separate view is opened for the transaction.
-        store.read(ReadMode::Linearizable, None, deadline).await?;
+        let term = if is_provisional && store.is_current() {
+            store.catch_up(deadline).await?
+        } else {
+            store.read(ReadMode::Linearizable, None, deadline).await?;
+            store.leads()
+        };
         let base = store.local_view()?;
         let revision = base.revision();
         let timeout = Duration::from_millis(timeout_ms);
-        let id = Id { node: store.id(), term: store.leads().ok_or_else(not_leading)?, number: store.id_parts().1 };
+        let id = Id { node: store.id(), term: term.ok_or_else(not_leading)?, number: store.id_parts().1 };
         let slot = OpenTransaction {
             id,
             principal: principal.to_owned(),
@@ -274,6 +286,7 @@ impl Transactions {
             permit: Mutex::default(),
             audit_entries: Mutex::default(),
             turn: Arc::default(),
+            batch: Arc::default(),
             transaction: Mutex::new(Transaction::begin(isolation, revision)),
             first_refusal: Mutex::default(),
             closing_error: Mutex::default(),

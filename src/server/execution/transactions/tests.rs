@@ -280,13 +280,16 @@ async fn a_retried_commit_gets_the_result_whose_response_was_lost() {
         let host = SingleNode::new();
         let id = begin_with_write(&transactions, &host, "key").await;
         host.next(ProposalOutcome::ResponseLost);
-        assert_eq!(transactions.commit_transaction(&host, caller(1, 1), &id, false).await, Err(unknown()));
+        assert_eq!(
+            transactions.commit_transaction(&host, caller(1, 1), &id, CommitOptions::default()).await,
+            Err(unknown())
+        );
         host.put("key", "overwritten");
         if new_term {
             host.new_term();
         }
-        assert_eq!(transactions.commit_transaction(&host, caller(1, 2), &id, false).await, Ok(2));
-        assert_eq!(transactions.commit_transaction(&host, caller(1, 3), &id, false).await, Ok(2));
+        assert_eq!(transactions.commit_transaction(&host, caller(1, 2), &id, CommitOptions::default()).await, Ok(2));
+        assert_eq!(transactions.commit_transaction(&host, caller(1, 3), &id, CommitOptions::default()).await, Ok(2));
         assert_eq!(host.value("key").unwrap(), "overwritten", "it was not done again");
     }
 }
@@ -299,18 +302,23 @@ async fn an_in_doubt_commit_is_completed_by_its_leader_and_aborted_by_a_new_one(
             let host = SingleNode::new();
             let id = begin_with_write(&transactions, &host, "key").await;
             host.next(injected);
-            let first =
-                tokio::time::timeout(Duration::ZERO, transactions.commit_transaction(&host, caller(1, 1), &id, false))
-                    .await;
+            let first = tokio::time::timeout(
+                Duration::ZERO,
+                transactions.commit_transaction(&host, caller(1, 1), &id, CommitOptions::default()),
+            )
+            .await;
             assert!(matches!(first, Err(_) | Ok(Err(Error::Unknown(_)))), "{first:?}");
             if new_term {
                 host.new_term();
                 assert!(
-                    aborted(transactions.commit_transaction(&host, caller(1, 2), &id, false).await)
+                    aborted(transactions.commit_transaction(&host, caller(1, 2), &id, CommitOptions::default()).await)
                         .contains("lost with its leader")
                 );
             } else {
-                assert_eq!(transactions.commit_transaction(&host, caller(1, 2), &id, false).await, Ok(2));
+                assert_eq!(
+                    transactions.commit_transaction(&host, caller(1, 2), &id, CommitOptions::default()).await,
+                    Ok(2)
+                );
             }
             let late = lock(&host.0).delayed.remove(0);
             let late = host.apply(late);
@@ -332,7 +340,10 @@ async fn overtaken_in_doubt(transactions: &Transactions, host: &SingleNode) -> S
     drop(inside);
     put(transactions, host, &id, "key", "1").await.unwrap();
     host.next(ProposalOutcome::Delayed);
-    assert_eq!(transactions.commit_transaction(host, caller(1, 1), &id, false).await, Err(unknown()));
+    assert_eq!(
+        transactions.commit_transaction(host, caller(1, 1), &id, CommitOptions::default()).await,
+        Err(unknown())
+    );
     host.put("key", "2");
     id
 }
@@ -345,8 +356,11 @@ async fn an_abort_whose_response_was_lost_is_still_an_abort() {
         let id = overtaken_in_doubt(&transactions, &host).await;
         host.next(ProposalOutcome::Acknowledged);
         host.next(injected);
-        assert_eq!(transactions.commit_transaction(&host, caller(1, 2), &id, false).await, Err(unknown()));
-        let reason = aborted(transactions.commit_transaction(&host, caller(1, 3), &id, false).await);
+        assert_eq!(
+            transactions.commit_transaction(&host, caller(1, 2), &id, CommitOptions::default()).await,
+            Err(unknown())
+        );
+        let reason = aborted(transactions.commit_transaction(&host, caller(1, 3), &id, CommitOptions::default()).await);
         assert!(reason.contains("state key was changed by others"), "{reason}");
         assert_eq!(host.value("key").unwrap(), "2");
     }
@@ -359,11 +373,11 @@ async fn a_repeated_commit_fails_as_its_first_attempt_did() {
     let id = begin_with_write(&transactions, &host, "key").await;
     for attempt in 1..=2 {
         let fenced = Caller { fence: Some(Fence { lock: "lost".into(), token: 1 }), ..caller(1, attempt) };
-        let result = transactions.commit_transaction(&host, fenced, &id, false).await;
+        let result = transactions.commit_transaction(&host, fenced, &id, CommitOptions::default()).await;
         assert!(matches!(result, Err(Error::Fenced { .. })), "{result:?}");
     }
     assert!(
-        aborted(transactions.commit_transaction(&host, caller(2, 1), &id, false).await)
+        aborted(transactions.commit_transaction(&host, caller(2, 1), &id, CommitOptions::default()).await)
             .contains("its commit was refused")
     );
 }
@@ -373,11 +387,14 @@ async fn an_in_doubt_commit_that_was_aborted_by_a_conflict_is_never_applied_late
     let transactions = Transactions::default();
     let host = SingleNode::new();
     let id = overtaken_in_doubt(&transactions, &host).await;
-    let reason = aborted(transactions.commit_transaction(&host, caller(1, 2), &id, false).await);
+    let reason = aborted(transactions.commit_transaction(&host, caller(1, 2), &id, CommitOptions::default()).await);
     assert!(reason.contains("state key was changed by others"), "{reason}");
     let late = lock(&host.0).delayed.remove(0);
     assert!(matches!(host.apply(late), Outcome::Refused { refusal: Refusal::Layer(_), .. }));
-    assert_eq!(aborted(transactions.commit_transaction(&host, caller(1, 3), &id, false).await), reason);
+    assert_eq!(
+        aborted(transactions.commit_transaction(&host, caller(1, 3), &id, CommitOptions::default()).await),
+        reason
+    );
     assert_eq!(host.value("key").unwrap(), "2");
 }
 
@@ -387,10 +404,13 @@ async fn without_a_session_an_in_doubt_commit_stays_unknown() {
     let host = SingleNode::new();
     let id = begin_with_write(&transactions, &host, "key").await;
     host.next(ProposalOutcome::ResponseLost);
-    assert_eq!(transactions.commit_transaction(&host, without_session(), &id, false).await, Err(unknown()));
+    assert_eq!(
+        transactions.commit_transaction(&host, without_session(), &id, CommitOptions::default()).await,
+        Err(unknown())
+    );
     for result in [
-        transactions.commit_transaction(&host, without_session(), &id, false).await,
-        transactions.commit_transaction(&host, caller(1, 1), &id, false).await,
+        transactions.commit_transaction(&host, without_session(), &id, CommitOptions::default()).await,
+        transactions.commit_transaction(&host, caller(1, 1), &id, CommitOptions::default()).await,
     ] {
         assert!(matches!(result, Err(Error::Unknown(_))), "{result:?}");
     }
@@ -398,7 +418,7 @@ async fn without_a_session_an_in_doubt_commit_stays_unknown() {
     assert!(put(&transactions, &host, &id, "key", "again").await.is_err());
     host.new_term();
     assert!(
-        aborted(transactions.commit_transaction(&host, without_session(), &id, false).await)
+        aborted(transactions.commit_transaction(&host, without_session(), &id, CommitOptions::default()).await)
             .contains("unless another commit")
     );
 }
@@ -410,17 +430,17 @@ async fn a_transaction_stays_open_after_a_definite_refusal_of_its_commit() {
     let id = begin_with_write(&transactions, &host, "key").await;
     host.next(ProposalOutcome::Refused);
     assert!(matches!(
-        transactions.commit_transaction(&host, caller(1, 1), &id, false).await,
+        transactions.commit_transaction(&host, caller(1, 1), &id, CommitOptions::default()).await,
         Err(Error::Unavailable { .. })
     ));
     put(&transactions, &host, &id, "other", "written").await.unwrap();
     let unknown_session =
         Caller { attempt: caller(1, 1).attempt.map(|a| Attempt { session: 99, ..a }), ..caller(1, 1) };
     assert_eq!(
-        transactions.commit_transaction(&host, unknown_session, &id, false).await,
+        transactions.commit_transaction(&host, unknown_session, &id, CommitOptions::default()).await,
         Err(Error::SessionExpired { session: 99 })
     );
-    assert_eq!(transactions.commit_transaction(&host, caller(1, 2), &id, false).await, Ok(2));
+    assert_eq!(transactions.commit_transaction(&host, caller(1, 2), &id, CommitOptions::default()).await, Ok(2));
     assert!(host.value("other").is_some());
 }
 
@@ -431,7 +451,10 @@ async fn expired_transactions_are_released_without_further_calls() {
     let id = begin_with_write(&transactions, &host, "key").await;
     let in_doubt = begin_with_write(&transactions, &host, "doubt").await;
     host.next(ProposalOutcome::ResponseLost);
-    assert_eq!(transactions.commit_transaction(&host, caller(1, 1), &in_doubt, false).await, Err(unknown()));
+    assert_eq!(
+        transactions.commit_transaction(&host, caller(1, 1), &in_doubt, CommitOptions::default()).await,
+        Err(unknown())
+    );
     assert!(transactions.open() == 2 && transactions.shared.bytes.load(Ordering::Relaxed) > 0);
     let sweeper = transactions.clone().run(SingleNode::new());
     let half = Duration::from_millis(limits::TRANSACTION_TIMEOUT_DEFAULT_MS / 2);
@@ -442,9 +465,12 @@ async fn expired_transactions_are_released_without_further_calls() {
     assert_eq!((transactions.open(), transactions.shared.bytes.load(Ordering::Relaxed)), (0, 0));
     let timed_out = "it timed out after 30000 ms; nothing of it was written";
     assert_eq!(aborted(put(&transactions, &host, &id, "key", "late").await), timed_out);
-    assert_eq!(aborted(transactions.commit_transaction(&host, caller(2, 1), &id, false).await), timed_out);
     assert_eq!(
-        transactions.commit_transaction(&host, caller(1, 2), &in_doubt, false).await,
+        aborted(transactions.commit_transaction(&host, caller(2, 1), &id, CommitOptions::default()).await),
+        timed_out
+    );
+    assert_eq!(
+        transactions.commit_transaction(&host, caller(1, 2), &in_doubt, CommitOptions::default()).await,
         Ok(2),
         "the state knows what became of it"
     );
@@ -456,18 +482,21 @@ async fn an_unapplied_in_doubt_commit_is_reported_as_aborted_after_the_timeout()
     let host = SingleNode::new();
     let id = begin_with_write(&transactions, &host, "key").await;
     host.next(ProposalOutcome::Delayed);
-    assert_eq!(transactions.commit_transaction(&host, caller(1, 1), &id, false).await, Err(unknown()));
+    assert_eq!(
+        transactions.commit_transaction(&host, caller(1, 1), &id, CommitOptions::default()).await,
+        Err(unknown())
+    );
     let sweeper = transactions.clone().run(SingleNode::new());
     let time = Duration::from_millis(limits::TRANSACTION_TIMEOUT_DEFAULT_MS) + 2 * SWEEP_INTERVAL;
     tokio::time::timeout(time, sweeper).await.unwrap_err();
     assert!(
         matches!(
-            transactions.commit_transaction(&host, caller(2, 1), &id, false).await,
+            transactions.commit_transaction(&host, caller(2, 1), &id, CommitOptions::default()).await,
             Err(Error::InvalidArgument { .. })
         ),
         "not its own call"
     );
-    let reason = aborted(transactions.commit_transaction(&host, caller(1, 2), &id, false).await);
+    let reason = aborted(transactions.commit_transaction(&host, caller(1, 2), &id, CommitOptions::default()).await);
     assert!(reason.contains("it timed out before its commit was finished; nothing of it was written"), "{reason}");
     let late = lock(&host.0).delayed.remove(0);
     assert!(matches!(host.apply(late), Outcome::Refused { refusal: Refusal::Layer(_), .. }), "and never will be");

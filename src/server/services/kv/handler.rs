@@ -36,7 +36,7 @@ use crate::{
     execution::{
         Core,
         searches::Searches,
-        transactions::{Options, Target, TransactionHost, Transactions},
+        transactions::{CommitOptions, Options, Target, TransactionHost, Transactions},
     },
     middleware::call::{Call, page_header},
 };
@@ -343,7 +343,8 @@ impl<H: TransactionHost> StorageService for Handler<'_, H> {
     }
 
     async fn begin_transaction(self, request: v1::BeginTransactionRequest) -> Result<v1::BeginTransactionResponse> {
-        let options = Options { isolation: isolation(request.isolation)?, timeout_ms: request.timeout_ms };
+        let options =
+            Options { isolation: isolation(request.isolation)?, timeout_ms: request.timeout_ms, is_provisional: false };
         let transaction =
             self.transactions.begin(self.store, &self.call.principal, options, self.call.deadline).await?;
         Ok(v1::BeginTransactionResponse::new(self.store.id(), transaction))
@@ -352,7 +353,8 @@ impl<H: TransactionHost> StorageService for Handler<'_, H> {
     async fn commit(self, request: v1::CommitTransactionRequest) -> Result<v1::WriteResponse> {
         let v1::CommitTransactionRequest { attempt, transaction, despite_refusals } = request;
         let caller = self.call.caller(attempt)?;
-        let revision = self.transactions.commit_transaction(self.store, caller, &transaction, despite_refusals).await?;
+        let options = CommitOptions { despite_refusals, result: None };
+        let revision = self.transactions.commit_transaction(self.store, caller, &transaction, options).await?;
         Ok(v1::WriteResponse { revision, leader_id: self.store.id() })
     }
 

@@ -1,7 +1,7 @@
 //! The `Mailbox` service: messages as work queues.
 
 pub(super) mod operations;
-mod receive;
+pub(super) mod owner;
 mod request;
 pub(super) mod routing;
 pub(super) mod sabotage;
@@ -43,12 +43,13 @@ use meshstore_domain::{
     topology::owners,
 };
 use meshstore_node::Node;
+use meshstore_platform::sabotage::Bug;
 use tokio::time::Instant;
 use tonic::Response;
 
 use self::{
     operations::MailRequest,
-    receive::Received,
+    owner::{Owners, Received},
     request::{Destination, RequestCall},
     routing::MeshCache,
 };
@@ -66,11 +67,12 @@ pub(super) struct Mailbox {
     node: Arc<Node>,
     searches: Searches,
     meshes: Arc<MeshCache>,
+    owners: Owners,
 }
 
 impl Mailbox {
-    pub(super) fn new(node: Arc<Node>, searches: Searches, meshes: Arc<MeshCache>) -> Self {
-        Self { node, searches, meshes }
+    pub(super) fn new(node: Arc<Node>, searches: Searches, meshes: Arc<MeshCache>, owners: Owners) -> Self {
+        Self { node, searches, meshes, owners }
     }
 
     /// Commits the mail of `Send` or `Ack`. Their sessions store the result as [`SentMessage`]s.
@@ -141,9 +143,12 @@ impl handlers::Mailbox for Mailbox {
     }
 
     async fn receive(self: Arc<Self>, request: Request<v1::ReceiveRequest>) -> RpcResult<v1::ReceiveResponse> {
-        let (call, request) = Call::open_addressed(&self.node, request).await?;
-        let request = Receive { max_messages: request.max_messages.max(1), ..request.into() };
-        let Received { revision, mail, .. } = receive::receive(&self.node, call.caller(None)?, &request, None).await?;
+        let (call, v1::ReceiveRequest { mailbox, max_messages, wait_ms, claim_ms, lease, request_id }) =
+            Call::open_addressed(&self.node, request).await?;
+        let max_messages = max_messages.max(1);
+        let request = Receive { mailbox, max_messages, wait_ms, claim_ms, lease, request_id, prefetch: false };
+        let Received { revision, mail, .. } =
+            self.owners.receive(&self.node, call.caller(None)?, request, None).await?;
         Ok(Response::new(v1::ReceiveResponse { revision, leader_id: self.node.id(), deliveries: list::convert(mail) }))
     }
 
@@ -161,11 +166,6 @@ impl handlers::Mailbox for Mailbox {
     async fn commit(self: Arc<Self>, request: Request<v1::CommitMailRequest>) -> RpcResult<v1::CommitMailResponse> {
         let trace = trace_of(&request);
         let (call, mut request) = Call::open_addressed(&self.node, request).await?;
-        if call.is_in_transaction() && !request.claims.is_empty() {
-            let rule =
-                "must be empty in an open transaction; acknowledge with a call of its own, which can have changes";
-            return Err(Error::invalid("claims", "", rule).into());
-        }
         let attempt = request.attempt.take();
         let mailbox = (!request.claims.is_empty()).then(|| std::mem::take(&mut request.mailbox));
         let mesh = std::mem::take(&mut request.mesh);
@@ -177,7 +177,10 @@ impl handlers::Mailbox for Mailbox {
             content: MailTransaction::try_from(request)?,
             upload: None,
         };
-        let target = call.enter(self.node.as_ref()).await?;
+        let mut target = call.enter(self.node.as_ref()).await?;
+        if let (Target::Inside(transaction), Some(_)) = (&mut target, &request.mailbox) {
+            transaction.read_newest()?;
+        }
         let committing =
             operations::commit::<MailReceipt>(&self.node, &self.meshes, &target, call.caller(attempt)?, request);
         let (WriteResult { revision, succeeded }, receipts) = committing.await?;
@@ -186,13 +189,15 @@ impl handlers::Mailbox for Mailbox {
     }
 
     async fn consume(self: Arc<Self>, request: Request<v1::ConsumeRequest>) -> RpcResult<v1::ConsumeResponse> {
-        let (call, v1::ConsumeRequest { mailbox, acknowledge, max_messages, wait_ms, claim_ms, lease, request_id }) =
-            Call::open_addressed(&self.node, request).await?;
-        let claims = Claims::new(mailbox.clone(), list::convert(acknowledge))?;
-        let request = Receive { mailbox, max_messages, wait_ms, claim_ms, lease, request_id };
-        let to_acknowledge = Some(&claims).filter(|claims| claims.count() > 0);
+        let (call, request) = Call::open_addressed(&self.node, request).await?;
+        let v1::ConsumeRequest { mailbox, acknowledge, max_messages, wait_ms, claim_ms, lease, request_id, prefetch } =
+            request;
+        let claims =
+            Some(Claims::new(mailbox.clone(), list::convert(acknowledge))?).filter(|claims| claims.count() > 0);
+        let prefetch = prefetch && !Bug::PrefetchCounted.is_on();
+        let request = Receive { mailbox, max_messages, wait_ms, claim_ms, lease, request_id, prefetch };
         let Received { revision, mail, lost } =
-            receive::receive(&self.node, call.caller(None)?, &request, to_acknowledge).await?;
+            self.owners.receive(&self.node, call.caller(None)?, request, claims).await?;
         let deliveries = list::convert(mail);
         Ok(Response::new(v1::ConsumeResponse { revision, leader_id: self.node.id(), deliveries, lost }))
     }
@@ -201,7 +206,10 @@ impl handlers::Mailbox for Mailbox {
         let (call, v1::ReleaseClaimsRequest { mailbox, claims, request_id }) =
             Call::open_addressed(&self.node, request).await?;
         let claims = Claims::new(mailbox, list::convert(claims))?;
-        Ok(write_response(&self.node, receive::release(&self.node, call.caller(None)?, &claims, request_id).await?))
+        if request_id != 0 {
+            self.owners.cancel(&self.node, claims.mailbox(), request_id).await;
+        }
+        Ok(write_response(&self.node, operations::release(&self.node, call.caller(None)?, &claims, request_id).await?))
     }
 
     async fn route(self: Arc<Self>, request: Request<v1::RouteMailRequest>) -> RpcResult<v1::RouteMailResponse> {
@@ -218,11 +226,15 @@ impl handlers::Mailbox for Mailbox {
     ) -> RpcResult<v1::RequestReplyResponse> {
         use v1::request_reply_response::State;
         let trace = trace_of(&request);
-        let (call, v1::RequestReplyRequest { request_id, from, to, service, mesh, content, timeout_ms }) =
-            Call::open_addressed(&self.node, request).await?;
+        let (call, request) = Call::open_addressed(&self.node, request).await?;
+        let v1::RequestReplyRequest { request_id, from, to, service, mesh, content, timeout_ms, envelope, dedup_key } =
+            request;
+        if !to.is_empty() && !service.is_empty() {
+            return Err(Error::invalid("service", service, "must not be set together with a receiver").into());
+        }
         let Self { node, meshes, .. } = self.as_ref();
-        let mut mail = Mail::new(&from, &to, content);
-        mail.service = service;
+        let mut mail = Mail { service, dedup_key, ..Mail::new(&from, &to, content) };
+        mail.message.envelope = envelope.map(Into::into).unwrap_or_default();
         let context = SendContext { call_id: 0, wall_ms: node.wall_ms(), mesh: mesh.clone(), trace };
         let request = mailbox::request::Request::new(&request_id, mail, timeout_ms, context)?;
         let mailbox = owners::receiver(&node.local_view()?, &mut Write::default(), &mesh, &from, &to)?;

@@ -1,4 +1,4 @@
-//! The writes of mailboxes, except for [receiving](super::receive).
+//! The writes of mailboxes, except for [receiving](super::owner).
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use meshstore_api::{
     Error, Result,
     error::Cause,
     model::{
-        OperationResult, Outcome,
+        Outcome, kind,
         mail::{MailReceipt, MailTransaction, Subscription},
         mailbox::{MailboxSettings, Nack},
         mesh::LargeContent,
@@ -23,7 +23,7 @@ use meshstore_domain::{
         purge::{self, Purge, Purged},
         send::{self, Outbox, SendContext, TraceContext},
         settings,
-        settle::{self, Claims},
+        settle::{self, Claimant, Claims},
         topics::subscriptions::{self, Subscriber},
     },
 };
@@ -131,19 +131,18 @@ where
         Ok(if is_needed { Decision { write: Some(write), found } } else { unless_empty(write, found) })
     };
     let keep = if outbox.deduplicates() || outbox.publishes() { Keep::Found } else { Keep::Nothing };
-    let mut done = change_with_result(target, caller, DependsOn::at_least_for(&changes), keep, decide).await?;
+    let done = change_with_result(target, caller, DependsOn::at_least_for(&changes), keep, decide).await;
+    // The rest of the transaction is the work for this message, which another consumer now does.
+    if let (Target::Inside(transaction), Err(error @ Error::NotFound { kind: kind::CLAIM, .. })) = (target, &done) {
+        transaction.abort(error.to_string());
+    }
+    let mut done = done?;
     let result = done.decided();
     if !result.succeeded {
         return Ok((result, Vec::new()));
     }
     if let Some(claims) = &claims {
-        let queue = node.watches().queues().open(claims.mailbox().as_bytes());
-        queue.consumers().activity().acknowledgements.add(claims.count());
-        // Unblocking a message emits no event, so apply wakes no consumer.
-        if matches!(&done.outcome, Some(Outcome::Applied { results, .. }) if results.contains(&OperationResult::Changed(true)))
-        {
-            queue.wake_one();
-        }
+        node.watches().queues().open(claims.mailbox().as_bytes()).activity().acknowledgements.add(claims.count());
     }
     let receipts = match keep {
         Keep::Nothing if done.found.is_none() => outbox.plain_receipts().map(R::from).collect(),
@@ -180,10 +179,15 @@ pub(super) async fn subscribe(node: &Node, caller: Caller, subscription: &Subscr
 /// Negatively acknowledges claimed messages. Returns the revision. Errors: `InvalidArgument`; `NotFound` if a claim is
 /// lost; those of a write.
 pub(super) async fn nack(node: &Node, caller: Caller, claims: &Claims, nack: &Nack) -> Result<u64> {
-    let done = change_guarded(node, caller, |view| Ok((settle::nack(view, claims, nack, now(node))?, ()))).await?;
-    // A change of state emits no event, so apply wakes no consumer.
-    node.watches().queues().wake_one(claims.mailbox().as_bytes());
-    Ok(done.revision)
+    Ok(change_guarded(node, caller, |view| Ok((settle::nack(view, claims, nack, now(node))?, ()))).await?.revision)
+}
+
+/// Releases claims without counting their deliveries, and all that the receive call with `request_id` has claimed, unless that is 0.
+/// Returns the revision. Errors: those of a write.
+pub(super) async fn release(node: &Node, caller: Caller, claims: &Claims, request_id: u64) -> Result<u64> {
+    let claimant = (request_id != 0).then_some(Claimant::Request(request_id));
+    let decide = |view: &View| Ok((settle::release(view, claims, claimant, node.log_time_ms())?, ()));
+    Ok(change_guarded(node, caller, decide).await?.revision)
 }
 
 /// Extends claims. Returns the revision. Errors: as for [`nack`].
@@ -198,7 +202,6 @@ pub(super) async fn redrive(node: &Node, caller: Caller, request: &Redrive) -> R
     check_mailbox(&request.mailbox)?;
     let decide = |view: &View| Ok(unless_empty(request.decide(view, now(node))?, ()));
     let done = change_with_result(node, caller, DependsOn::Guards, Keep::FoundAndOperations, decide).await?;
-    node.watches().queues().wake_one(request.mailbox.as_bytes());
     // Counted in the outcome, which may be that of an earlier attempt.
     let count = match done.outcome {
         Some(Outcome::Applied { results, .. }) => results.len(),

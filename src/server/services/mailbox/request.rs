@@ -16,19 +16,20 @@ use meshstore_domain::{
     presence::engine,
 };
 use meshstore_node::Node;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::{
     now,
     operations::{change_guarded, wait_for_queues},
     routing::MeshCache,
 };
-use crate::{execution::Caller, services::lock::operations::wait_deadline_within};
+use crate::{
+    execution::{Caller, Core},
+    services::lock::operations::wait_deadline_within,
+};
 
 /// How often a waiting call checks whether this node is still the leader.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// How often a call checks for a consumer that is expected to return.
-const CONSUMER_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The receiver of a request.
 pub(super) enum Destination {
@@ -99,20 +100,17 @@ impl RequestCall<'_> {
     async fn is_served(&self, mailbox: &str, until: Instant) -> Result<bool> {
         let queues = self.node.watches().queues();
         let queue = queues.open(mailbox.as_bytes());
-        loop {
-            let view = self.node.local_view()?;
-            if queue.has_calls()
-                || engine::has_handler(&view, mailbox)?
-                || status::status(&view, mailbox, now(self.node))?.claimed > 0
-            {
-                return Ok(true);
-            }
-            drop(view);
-            if !queues.expects_consumer(&queue) || Instant::now() >= until {
-                return Ok(false);
-            }
-            sleep(CONSUMER_INTERVAL).await;
+        let next_call = queue.next_call();
+        let view = self.node.local_view()?;
+        if queue.has_calls()
+            || engine::has_handler(&view, mailbox)?
+            || status::status(&view, mailbox, now(self.node))?.claimed > 0
+        {
+            return Ok(true);
         }
+        drop(view);
+        let Some(expected_until) = queues.expects_consumer_until(&queue) else { return Ok(false) };
+        Ok(timeout_at(expected_until.min(until), next_call).await.is_ok())
     }
 
     /// Times the request out, with the node as the principal: the message may have been forwarded, and the caller's fence may
@@ -120,6 +118,6 @@ impl RequestCall<'_> {
     async fn time_out(&self, deadline: Instant) -> Result<()> {
         let write = self.request.time_out(&self.node.local_view()?)?;
         let Some(Write { guards, transaction, .. }) = write else { return Ok(()) };
-        self.node.propose(meshstore_node::Request::own(guards, transaction), deadline).await.map(drop)
+        Core::propose(self.node, meshstore_node::Request::own(guards, transaction), deadline).await.map(drop)
     }
 }

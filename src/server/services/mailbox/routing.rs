@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use meshstore_api::{Error, Result, model::millis};
 use meshstore_core::View;
 use meshstore_domain::{
-    mesh::mailbox::{self, routing::Route, send::ServiceLookup},
+    mesh::mailbox::{routing::Route, send::ServiceLookup},
     presence::meshes::{self, Meshes},
 };
 use meshstore_node::Node;
@@ -79,12 +79,9 @@ pub(super) async fn route(node: &Node, cache: &MeshCache, caller: Caller, reques
     wait_for_queues(node, caller.deadline).await?;
     let decide = |view: &View| {
         let write = meshes::route(view, request, now(node), || cache.recent(node))?;
-        let found = (!write.transaction.then.is_empty(), mailbox::readied(&write));
-        Ok((write, found))
+        let has_routed = !write.transaction.then.is_empty();
+        Ok((write, has_routed))
     };
     let Done { revision, found, .. } = change_guarded(node, caller, decide).await?;
-    let (has_routed, readied) = found.unwrap_or_default();
-    // A message that has arrived unblocks the next one with its ordering key, in the mailbox where it began.
-    readied.iter().for_each(|mailbox| node.watches().queues().wake_one(mailbox.as_bytes()));
-    Ok((revision, has_routed))
+    Ok((revision, found.unwrap_or_default()))
 }

@@ -12,6 +12,7 @@ use meshstore_api::{
     model::{
         Key, ScopeId, keyspace,
         mail::{Mail, MailReceipt},
+        mesh::Message,
         transaction::{Compare, Operation, Put},
     },
     redact,
@@ -80,11 +81,14 @@ impl Deduplication {
     }
 }
 
-/// The record key of a deduplication key. For a publication, the receiver is empty and is followed by the subject.
+/// The record key of a deduplication key. For a publication, the receiver is empty and is followed by the subject. Mail that is routed
+/// from the sender's own mailbox has its destination, too.
 fn key(mail: &Mail, to: &str) -> Key {
-    let names = match mail.message.envelope.subject.as_str() {
-        "" => index::names_key(&[to, &mail.message.from]),
-        subject => index::names_key(&["", subject, &mail.message.from]),
+    let Message { from, envelope, .. } = &mail.message;
+    let names = match (envelope.subject.as_str(), envelope.destination.as_str()) {
+        ("", destination) if to == from && !destination.is_empty() => index::names_key(&[to, from, destination]),
+        ("", _) => index::names_key(&[to, from]),
+        (subject, _) => index::names_key(&["", subject, from]),
     };
     DEDUP_KEYS.key(&[names.as_slice(), mail.dedup_key.as_bytes()].concat())
 }

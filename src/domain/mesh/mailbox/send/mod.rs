@@ -143,7 +143,7 @@ impl Outbox {
         self
     }
 
-    /// This outbox with a receiver for each message to a service. `resolve` returns the name of a node. Errors: those of `resolve`.
+    /// This outbox with a receiver or a destination for each message to a service. `resolve` returns the name of a node. Errors: those of `resolve`.
     pub fn with_receivers(&self, resolve: impl Fn(ServiceLookup<'_>) -> Result<String>) -> Result<Cow<'_, Self>> {
         if self.mail.iter().all(|prepared| prepared.mail.service.is_empty()) {
             return Ok(Cow::Borrowed(self));
@@ -154,7 +154,8 @@ impl Outbox {
             let ordering_key = &message.envelope.ordering_key;
             let key = if ordering_key.is_empty() { &message.id } else { ordering_key };
             let hash = xxh3_64(key.as_bytes());
-            message.to = resolve(ServiceLookup { mesh: &self.context.mesh, sender: &message.from, service, hash })?;
+            let node = resolve(ServiceLookup { mesh: &self.context.mesh, sender: &message.from, service, hash })?;
+            *(if message.to.is_empty() { &mut message.to } else { &mut message.envelope.destination }) = node;
         }
         Ok(Cow::Owned(outbox))
     }
@@ -253,7 +254,9 @@ fn check(mail: &Mail) -> Result<()> {
     check_length("id", message.id.len(), limits::ID_BYTES)?;
     check_name("from", &message.from, limits::ID_BYTES)?;
     if !mail.service.is_empty() {
-        let has_receiver = [&message.to, &envelope.subject, &envelope.destination].iter().any(|name| !name.is_empty());
+        let is_routed = message.to == message.from && forwards.is_empty();
+        let has_receiver =
+            !(message.to.is_empty() || is_routed) || !envelope.subject.is_empty() || !envelope.destination.is_empty();
         forbid(has_receiver, "service", "must not be set together with a receiver, a subject or a destination")?;
     } else if envelope.subject.is_empty() {
         check_name("to", &message.to, limits::ID_BYTES)?;

@@ -163,18 +163,19 @@ pub mod client {
         //! | requests | [`Mailbox::request`], [`Delivery::reply`] |
         //! | passing a message on | [`Delivery::relay`] |
         //! | topics | [`Mailbox::subscribe`], [`Mailbox::publish`] |
-        //! | several of these in one transaction | [`MailTransaction`], [`Delivery::commit_mail`] |
-        //! | throughput with a handler that takes one message at a time | [`Mailbox::consumer`] |
+        //! | several of these in one transaction, also with documents and other data | [`Delivery::transaction`] |
+        //! | your own loop, as fast as a runner | [`Mailbox::consumer`] |
         //!
         //! [`Delivery::envelope`]: super::Delivery::envelope
         //! [`Delivery::reply`]: super::Delivery::reply
         //! [`Delivery::relay`]: super::Delivery::relay
-        //! [`Delivery::commit_mail`]: super::Delivery::commit_mail
+        //! [`Delivery::transaction`]: super::Delivery::transaction
 
         pub use meshstore_client::mailbox::{
-            Claim, Committed, Consumer, DeadLetter, DiscardedMail, Envelope, Mail, MailReceipt, MailTransaction,
-            Mailbox, MailboxActivity, MailboxSettings, MailboxSettingsChange, MailboxStatus, MailboxTotals, Mailboxes,
-            MessageFate, MessageHop, MessageTrace, Nack, Recipient, Reply, Subscription, WhenFull,
+            Claim, Committed, Consumer, DeadLetter, DeliveryTransaction, DiscardedMail, Envelope, Mail, MailReceipt,
+            MailTransaction, Mailbox, MailboxActivity, MailboxSettings, MailboxSettingsChange, MailboxStatus,
+            MailboxTotals, Mailboxes, MessageFate, MessageHop, MessageTrace, Nack, Recipient, Reply, Subscription,
+            WhenFull,
         };
 
         /// Another name for [`Mail`].
@@ -214,16 +215,9 @@ pub mod client {
     }
 
     pub mod transaction {
-        //! Transactions that read before they write. There are two kinds:
-        //!
-        //! | | [`OpenTransaction`](super::OpenTransaction) (optimistic) | [`InteractiveTransaction`](super::InteractiveTransaction) |
-        //! |---|---|---|
-        //! | begin with | [`begin`](crate::Client::begin) | [`begin_interactive`](crate::Client::begin_interactive) |
-        //! | with retries | [`transact`](crate::Client::transact) | [`transact_interactive`](crate::Client::transact_interactive) |
-        //! | writes are buffered | in the client | on the leader |
-        //! | covers | mesh storage and group logs | also key-value namespaces, documents and topology |
-        //! | isolation | serializable | the chosen [`Isolation`](super::Isolation) |
-        //! | error after a conflict | `Conflict` | `TransactionAborted` |
+        //! Transactions that read before they write. [`Client::transact`](crate::Client::transact) runs one with retries, and
+        //! [`begin`](crate::Client::begin) without. If other clients are to take part by its id, use
+        //! [`begin_interactive`](crate::Client::begin_interactive).
         //!
         //! If the preconditions and changes are known in advance, [`Client::commit`](crate::Client::commit) applies them in one call.
 

@@ -190,7 +190,10 @@ impl Command {
         let transaction_args = match self {
             Self::Mesh(Transactional { transaction_args, .. }) => transaction_args,
             Self::Message(Transactional { transaction_args, .. }) => transaction_args,
+            Self::Mailbox(mailbox::Command::Send(send)) => &send.transaction_args,
             Self::Mailbox(mailbox::Command::Publish(publish)) => &publish.transaction_args,
+            Self::Mailbox(mailbox::Command::Ack(ack)) => &ack.transaction_args,
+            Self::Mailbox(mailbox::Command::Relay(relay)) => &relay.transaction_args,
             Self::State(Transactional { transaction_args, .. }) => transaction_args,
             Self::Kv(Transactional { transaction_args, .. }) => transaction_args,
             Self::Doc(doc) => &doc.transaction_args,

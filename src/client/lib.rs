@@ -180,6 +180,8 @@ pub struct Client {
     fence: Option<Fence>,
     /// The id of the transaction that all calls are part of.
     transaction: Option<tonic::metadata::AsciiMetadataValue>,
+    /// Set if they go through the buffer of an [`OpenTransaction`]. Then `transaction` is an id that only this client knows.
+    buffer: Option<Arc<transaction::Buffer>>,
 }
 
 /// The outcome of a write.
@@ -226,7 +228,17 @@ impl Client {
     fn new(shared: Arc<Shared>) -> Self {
         let mode = shared.mode;
         let deadline = shared.deadline;
-        Self { shared, mode, revision: None, deadline, pin: None, lease: 0, fence: None, transaction: None }
+        Self {
+            shared,
+            mode,
+            revision: None,
+            deadline,
+            pin: None,
+            lease: 0,
+            fence: None,
+            transaction: None,
+            buffer: None,
+        }
     }
 
     /// Applies changes of any kind atomically: all at one revision if all preconditions hold, otherwise none. Together with

@@ -3,7 +3,11 @@
 use std::{path::PathBuf, time::Duration};
 
 use meshstore_api::{Error, proto::v1, telemetry};
-use meshstore_client::{Builder, Client, CredentialSource, Tls, mailbox::Recipient};
+use meshstore_client::{
+    Builder, Client, CredentialSource, Isolation, Tls,
+    mailbox::{Mail, Recipient},
+    transaction::BeginOptions,
+};
 use pyo3::prelude::*;
 
 use crate::{
@@ -15,6 +19,7 @@ use crate::{
     receive::{Consumer, Received, mailbox_of},
     run::{EngineSettings, RunSettings, Runner},
     runtime::{ProcessLocal, ProcessRuntime},
+    transaction::Transaction,
     watch::Watch,
 };
 
@@ -86,9 +91,11 @@ impl Connection {
         Ok(Self(self.0.runtime.bind(self.0.get()?.clone().with_deadline(Duration::from_millis(ms)))))
     }
 
-    /// A handle whose calls are part of an interactive transaction.
-    fn inside(&self, transaction: &str) -> PyResult<Self> {
-        Ok(Self(self.0.runtime.bind(self.0.get()?.inside(transaction).map_err(errors::to_exception)?)))
+    /// Begins a transaction, which sends nothing yet.
+    fn begin(&self, is_serializable: bool, timeout_ms: u64, sends_each_write: bool) -> PyResult<Transaction> {
+        let isolation = if is_serializable { Isolation::Serializable } else { Isolation::ReadCommitted };
+        let options = BeginOptions { isolation, timeout: Duration::from_millis(timeout_ms), sends_each_write };
+        Ok(Transaction(self.0.runtime.bind(self.0.get()?.begin_with(options))))
     }
 
     /// Makes a unary call, such as `Storage/Get`, within the caller's span if it has one.
@@ -143,13 +150,15 @@ impl Connection {
         traceparent: Option<&str>,
         tracestate: Option<&str>,
     ) -> PyResult<Pending> {
-        let v1::RequestReplyRequest { from, to, service, mesh, content, timeout_ms, .. } =
+        let v1::RequestReplyRequest { from, to, service, mesh, content, timeout_ms, envelope, dedup_key, .. } =
             convert("RequestReplyRequest", request)?;
         let recipient = if service.is_empty() { Recipient::Mailbox(to) } else { Recipient::Service(service) };
+        let mut mail = Mail::of(content).with_dedup_key(dedup_key);
+        mail.message.envelope = envelope.map(Into::into).unwrap_or_default();
         self.pending(|client| {
             let call = async move {
                 let mailbox = client.mailbox(from).of_engine(&mesh, 0, None);
-                let reply = mailbox.request(recipient, content, Duration::from_millis(timeout_ms)).await?;
+                let reply = mailbox.request(recipient, mail, Duration::from_millis(timeout_ms)).await?;
                 let response = v1::RequestReplyResponse {
                     from: reply.from,
                     content: reply.content,

@@ -12,7 +12,7 @@ use crate::{
 };
 
 enum Resource {
-    Lease(LeaseHandle),
+    Lease(Box<LeaseHandle>),
     Lock(Box<LockGuard>),
     Presence(Box<Presence>),
 }
@@ -32,7 +32,7 @@ pub(crate) struct LeaseGuard {
 
 impl LeaseGuard {
     pub(crate) fn from_lease(runtime: ProcessRuntime, lease: LeaseHandle) -> Self {
-        Self { lease: lease.id(), token: 0, resource: runtime.bind(Mutex::new(Some(Resource::Lease(lease)))) }
+        Self { lease: lease.id(), token: 0, resource: runtime.bind(Mutex::new(Some(Resource::Lease(lease.into())))) }
     }
 
     pub(crate) fn from_lock(runtime: ProcessRuntime, guard: LockGuard) -> Self {
@@ -78,6 +78,11 @@ impl LeaseGuard {
             Some(Resource::Presence(presence)) => presence.is_lost(),
             None => true,
         })
+    }
+
+    /// Whether a presence is lost because it could not be renewed in time.
+    fn has_timed_out(&self) -> PyResult<bool> {
+        Ok(matches!(&*locked(self.resource.get()?), Some(Resource::Presence(presence)) if presence.has_timed_out()))
     }
 
     /// Waits until the lease may have expired, and returns whether that happened in time.

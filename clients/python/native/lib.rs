@@ -15,6 +15,7 @@ mod receive;
 mod run;
 mod runtime;
 mod socket_pair;
+mod transaction;
 mod watch;
 
 /// The Rust client of meshstore. Use the package `meshstore`, not this module.
@@ -34,6 +35,7 @@ mod native {
         pending::Pending,
         receive::{Consumer, Received},
         run::{Job, Runner},
+        transaction::Transaction,
         watch::Watch,
     };
 

@@ -8,11 +8,7 @@ use std::{
     time::Duration,
 };
 
-use meshstore_api::{
-    Result,
-    model::{mailbox::ClaimedMessage, millis},
-    proto::v1,
-};
+use meshstore_api::{Result, model::millis, proto::v1};
 use meshstore_client::{
     Client, Delivery, Mailbox,
     mailbox::{self, Claim},
@@ -52,10 +48,10 @@ impl Received {
 
 #[pymethods]
 impl Received {
-    /// The messages, each as a protobuf `Delivery`.
-    fn take(&self) -> PyResult<Vec<Decoded>> {
+    /// The messages.
+    fn take(&self) -> PyResult<Vec<DeliveryFields>> {
         let deliveries = std::mem::take(&mut *locked(&self.0.get()?.deliveries));
-        deliveries.iter().map(to_python).collect::<Result<_>>().map_err(errors::to_exception)
+        deliveries.iter().map(DeliveryFields::of).collect::<Result<_>>().map_err(errors::to_exception)
     }
 }
 
@@ -85,8 +81,8 @@ impl Consumer {
 #[pymethods]
 impl Consumer {
     /// The next message, if one is prefetched.
-    fn try_next(&self) -> PyResult<Option<Decoded>> {
-        self.consumer.get()?.try_next().as_ref().map(to_python).transpose().map_err(errors::to_exception)
+    fn try_next(&self) -> PyResult<Option<DeliveryFields>> {
+        self.consumer.get()?.try_next().as_ref().map(DeliveryFields::of).transpose().map_err(errors::to_exception)
     }
 
     /// Waits for the next message. The outcome is empty on timeout, or if the consumer is closed.
@@ -115,13 +111,40 @@ impl Consumer {
     }
 }
 
-/// Converts a delivery to the protobuf message `Delivery`.
-pub(crate) fn to_python(delivery: &Delivery) -> Result<Decoded> {
-    let claimed = ClaimedMessage {
-        stored: delivery.stored().clone(),
-        token: delivery.claim().token,
-        delivery_count: delivery.delivery_count(),
-        claim_ms: millis(delivery.claim_time()),
-    };
-    Decoded::from_typed("Delivery", &v1::Delivery::from(claimed))
+/// What Python needs of a delivery. Every message is converted, so this takes no detour through its protobuf form.
+#[derive(IntoPyObject)]
+pub(crate) struct DeliveryFields {
+    id: String,
+    sender: String,
+    receiver: String,
+    content: Vec<u8>,
+    timestamp: i64,
+    envelope: Option<Decoded>,
+    token: u64,
+    delivery_count: u32,
+    attempt: u32,
+    claim_ms: u64,
+    arrived_at_ms: u64,
+}
+
+impl DeliveryFields {
+    pub(crate) fn of(delivery: &Delivery) -> Result<Self> {
+        let message = delivery.message();
+        let envelope = Some(&message.envelope).filter(|envelope| !envelope.is_empty());
+        let envelope = envelope.map(|envelope| Decoded::from_typed("Envelope", &v1::Envelope::from(envelope.clone())));
+        let Claim { id, token } = delivery.claim();
+        Ok(Self {
+            id,
+            sender: message.from.clone(),
+            receiver: message.to.clone(),
+            content: message.content.to_vec(),
+            timestamp: message.timestamp,
+            envelope: envelope.transpose()?,
+            token,
+            delivery_count: delivery.delivery_count(),
+            attempt: delivery.attempt(),
+            claim_ms: millis(delivery.claim_time()),
+            arrived_at_ms: delivery.stored().updated_at_ms,
+        })
+    }
 }

@@ -174,7 +174,7 @@ impl Meshes {
         }
         if !in_transit.is_empty() {
             // If this fails, the messages are delivered again.
-            drop(engine.mailbox().route(in_transit.iter().map(Delivery::claim).collect(), false).await);
+            drop(engine.mailbox().forward_transit(in_transit.iter().map(Delivery::claim).collect(), false).await);
         }
         join_all(arrived.iter().map(|delivery| self.handle(worker, at, delivery))).await;
         arrived.len() + in_transit.len()

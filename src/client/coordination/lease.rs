@@ -138,8 +138,17 @@ pub struct LeaseHandle {
     id: u64,
     ttl: Duration,
     expiry: watch::Receiver<Timestamp>,
-    lost: watch::Receiver<bool>,
+    lost: watch::Receiver<Option<Loss>>,
     _renewal: Arc<RenewalTask>,
+}
+
+/// How a lease was lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Loss {
+    /// The store has said that it has ended.
+    Ended,
+    /// It could not be renewed in time.
+    TimedOut,
 }
 
 /// The task that keeps a lease alive. It is aborted when the handle is dropped.
@@ -158,7 +167,7 @@ impl LeaseHandle {
         // Rounded to milliseconds, as in the store.
         let ttl = Duration::from_millis(millis(ttl));
         let (expiry, expiry_receiver) = watch::channel(earliest_expiry(sent_at, ttl));
-        let (lost, lost_receiver) = watch::channel(false);
+        let (lost, lost_receiver) = watch::channel(None);
         let task = tokio::spawn(renew_until_lost(client.clone(), id, ttl, expiry, lost));
         let renewal = Arc::new(RenewalTask(task.abort_handle()));
         Self { client, id, ttl, expiry: expiry_receiver, lost: lost_receiver, _renewal: renewal }
@@ -176,7 +185,12 @@ impl LeaseHandle {
 
     /// Whether the lease may have expired.
     pub fn is_lost(&self) -> bool {
-        *self.lost.borrow() || self.expiry.borrow().has_passed(&self.client.shared.clock)
+        self.lost.borrow().is_some() || self.expiry.borrow().has_passed(&self.client.shared.clock)
+    }
+
+    /// Whether it is lost because it could not be renewed in time.
+    pub(crate) fn has_timed_out(&self) -> bool {
+        self.is_lost() && *self.lost.borrow() != Some(Loss::Ended)
     }
 
     /// Waits until the lease may have expired, according to the store or to this client's clock. A lost lease does not come
@@ -185,7 +199,7 @@ impl LeaseHandle {
         let mut lost = self.lost.clone();
         async move {
             // The channel also closes when the handle is dropped: then nobody keeps the lease alive any more.
-            let _ = lost.wait_for(|lost| *lost).await;
+            let _ = lost.wait_for(Option::is_some).await;
         }
     }
 
@@ -216,24 +230,24 @@ async fn renew_until_lost(
     id: u64,
     ttl: Duration,
     expiry: watch::Sender<Timestamp>,
-    lost: watch::Sender<bool>,
+    lost: watch::Sender<Option<Loss>>,
 ) {
     let clock = &client.shared.clock;
-    loop {
+    let loss = loop {
         let expires_at = *expiry.borrow();
         let renewal = tokio::select! {
             // Expiry is checked first: the lease may already have been reported as lost, and a later response must not
             // revive it.
             biased;
-            () = expires_at.wait(clock) => None,
+            () = expires_at.wait(clock) => break Loss::TimedOut,
             sent_at = renew_when_due(&client, id, ttl, expires_at.timer) => sent_at,
         };
         match renewal {
             Some(sent_at) => expiry.send_replace(earliest_expiry(sent_at, ttl)),
-            None => break,
+            None => break Loss::Ended,
         };
-    }
-    lost.send_replace(true);
+    };
+    lost.send_replace(Some(loss));
 }
 
 /// Waits until a third of the time to live is over, and renews the lease. Returns when that request was sent; `None` if the

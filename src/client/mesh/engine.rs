@@ -5,13 +5,12 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use meshstore_api::{Error, Result, model::kind};
+use meshstore_api::{Error, Result, error::Cause, model::kind};
 
 use super::presence::{Link, Paths, Presence, PresenceBuilder};
 use crate::{
     Client, Delivery, Mailbox, Written,
-    mailbox::{MailReceipt, Subscription},
+    mailbox::{Mail, MailReceipt, Recipient, Subscription},
 };
 
 /// The settings of an engine; see [`Client::engine`].
@@ -97,7 +96,7 @@ impl Engine {
         &self.presence
     }
 
-    /// The mailbox: envelopes, batches, dead letters, settings. Receiver names are resolved to nodes of this engine's
+    /// The mailbox: routing, requests, batches, dead letters, settings. Receiver names are resolved to nodes of this engine's
     /// mesh.
     pub fn mailbox(&self) -> &Mailbox {
         &self.mailbox
@@ -121,16 +120,16 @@ impl Engine {
     /// Puts a message into the mailbox of a node of this mesh, whether or not that node is present. Returns its id.
     ///
     /// Errors: `Fenced`; those of [`Mailbox::send`].
-    pub async fn send(&self, to: impl Into<String>, content: impl Into<Bytes>) -> Result<String> {
-        self.mailbox.send(to, content).await
+    pub async fn send(&self, to: impl Into<Recipient>, mail: impl Into<Mail>) -> Result<String> {
+        self.mailbox.send(to, mail).await
     }
 
     /// Sends a message to each mailbox that subscribes to the subject, except to the nodes of other meshes. To reach those,
     /// begin the subject with `MESH/`.
     ///
     /// Errors: `Fenced`; those of [`Mailbox::publish`].
-    pub async fn publish(&self, subject: impl Into<String>, content: impl Into<Bytes>) -> Result<MailReceipt> {
-        self.mailbox.publish(subject, content).await
+    pub async fn publish(&self, subject: impl Into<String>, mail: impl Into<Mail>) -> Result<MailReceipt> {
+        self.mailbox.publish(subject, mail).await
     }
 
     /// Subscribes to a subject for as long as this engine is present. [`Mailbox::subscribe`] subscribes durably.
@@ -141,10 +140,11 @@ impl Engine {
         self.client().mailboxes().subscribe(subscription).await
     }
 
-    /// Claims the next message. Waits until one arrives, even across leader changes. Returns `None` once the presence
-    /// has ended: the node was removed, or its lease could not be renewed in time.
+    /// Claims the next message. Waits until one arrives, even across leader changes. Returns `None` if the node was removed or
+    /// renamed.
     ///
-    /// Errors: `Fenced` if another process has joined as this node; `PermissionDenied`.
+    /// Errors: `Unavailable` if the presence has expired in an outage, so that you must join again; `Fenced` if another process has
+    /// joined as this node; `PermissionDenied`.
     pub async fn receive(&self) -> Result<Option<Delivery>> {
         loop {
             let received = tokio::select! {
@@ -160,8 +160,14 @@ impl Engine {
                 Err(error) => return Err(error),
             }
         }
+        let has_timed_out = self.presence.has_timed_out();
         match self.presence.check().await {
             Err(replaced @ Error::Fenced { newest: 1.., .. }) => Err(replaced),
+            _ if has_timed_out => {
+                let reason =
+                    "could not be renewed within its time to live; join again, or use a runner, which does that itself";
+                Err(Error::unavailable(Cause::Other, format!("the presence of {} {reason}", self.name())))
+            }
             _ => Ok(None),
         }
     }

@@ -227,6 +227,12 @@ impl Presence {
         self.lease.is_lost()
     }
 
+    /// Whether it is lost because it could not be renewed in time.
+    #[doc(hidden)] // For the Python package.
+    pub fn has_timed_out(&self) -> bool {
+        self.lease.has_timed_out()
+    }
+
     /// Waits until the presence may have ended: another process has joined as this node, the node was removed or
     /// renamed, or the lease could not be renewed in time. The first two are noticed within a third of the time to
     /// live. A lost presence does not come back; [`check`](Self::check) reports whether rejoining would replace another

@@ -60,9 +60,13 @@ impl FailedWrites {
     /// Passes on the result of a commit or a rollback, and forgets the transaction unless it may still be open.
     pub fn end<T>(&self, transaction: &str, result: Result<T>) -> Result<T> {
         if matches!(result, Ok(_) | Err(Error::TransactionAborted(_))) {
-            self.records().remove(transaction);
+            self.forget(transaction);
         }
         result
+    }
+
+    pub(super) fn forget(&self, transaction: &str) {
+        self.records().remove(transaction);
     }
 
     fn record(&self, transaction: String, change: impl FnOnce(&mut Record)) {
@@ -84,7 +88,7 @@ impl PendingWrite<'_> {
         match &outcome {
             // The commit of an aborted transaction reports that itself.
             Ok(_) | Err(Error::TransactionAborted(_)) => {}
-            Err(Error::AlreadyExists { .. } | Error::ConditionFailed(_) | Error::NotFound { .. }) => {
+            Err(error) if is_unmet_condition(error) => {
                 self.failed_writes.record(transaction, |record| record.has_unmet_condition = true);
             }
             Err(error) => self.fail(transaction, &error.to_string()),
@@ -105,6 +109,10 @@ impl Drop for PendingWrite<'_> {
             self.fail(transaction, "it was cancelled before its response arrived");
         }
     }
+}
+
+pub(super) fn is_unmet_condition(error: &Error) -> bool {
+    matches!(error, Error::AlreadyExists { .. } | Error::ConditionFailed(_) | Error::NotFound { .. })
 }
 
 /// The error for the commit of a transaction in which a write has failed.

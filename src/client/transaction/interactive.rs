@@ -1,11 +1,8 @@
-//! Interactive transactions, which the leader keeps open across calls.
-//!
-//! An [`OpenTransaction`](crate::OpenTransaction) lives in this client and sends no writes before its commit. An
-//! [`InteractiveTransaction`] is known to the leader: clients in any language can use it, it may include all values of the
-//! storage contract, and the leader evaluates its reads, writes and conditions like those of any call. It ends with its commit
-//! or rollback, after a timeout, or when the leader changes; the client learns which.
+//! The handle on a transaction whose id is known from its beginning, so that other clients, in any language, can take part. Each of its
+//! calls is therefore sent at once.
 
 use std::{
+    ops::Deref,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -23,16 +20,12 @@ use meshstore_api::{
     proto::v1,
 };
 use serde::Serialize;
-use tokio::time::Instant;
 
 use super::PendingWrite;
-use crate::{
-    Broker, Client, Config, GroupLog, Kv, Messages, Namespaces, NodeStates, Routes, State, Topology, Written, json,
-    transport::endpoints::Preference,
-};
+use crate::{Client, Written, json, transport::endpoints::Preference};
 
 /// A transaction that the leader keeps open across calls; see [`Client::begin_interactive`]. Clones are handles on the same
-/// transaction.
+/// transaction. It dereferences to its [`client`](Self::client).
 ///
 /// If the last handle is dropped without [`commit`](Self::commit), the client asks the leader to roll back; if that fails, the
 /// transaction's timeout ends it.
@@ -112,14 +105,14 @@ impl Client {
         let id = transaction
             .parse()
             .map_err(|_| Error::invalid("transaction", transaction, "is not the id of a transaction"))?;
-        Ok(Self { transaction: Some(id), ..self.clone().with_read(ReadMode::Linearizable) })
+        Ok(Self { transaction: Some(id), buffer: None, ..self.clone().with_read(ReadMode::Linearizable) })
     }
 
     /// Returns a client whose calls are not part of any transaction, unlike one from [`inside`](Self::inside). The transaction stays
     /// open.
     #[must_use]
     pub fn outside(&self) -> Self {
-        Self { transaction: None, ..self.clone() }
+        Self { transaction: None, buffer: None, ..self.clone() }
     }
 
     /// Commits the transaction with this id, unless one of its writes has failed; see [`InteractiveTransaction::commit`].
@@ -185,23 +178,20 @@ impl Client {
     where
         F: Future<Output = Result<T>>,
     {
-        let deadline = Instant::now() + self.deadline;
-        let mut attempts = 0;
-        loop {
+        self.repeat_on_conflict(|| async {
             let transaction = self.begin_interactive(isolation).await?;
-            let result = match body(transaction.clone()).await {
-                Ok(value) => transaction.commit().await.map(|_| value),
-                Err(error) => Err(error),
-            };
-            attempts += 1;
-            let pause = self.shared.jitter.backoff(attempts);
-            match result {
-                Err(Error::TransactionAborted(_)) if Instant::now() + pause < deadline => {
-                    tokio::time::sleep(pause).await
-                }
-                result => return result,
-            }
-        }
+            let value = body(transaction.clone()).await?;
+            transaction.commit().await.map(|_| value)
+        })
+        .await
+    }
+}
+
+impl Deref for InteractiveTransaction {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        self.client()
     }
 }
 
@@ -224,71 +214,6 @@ impl InteractiveTransaction {
     /// A client whose calls are part of the transaction.
     pub fn client(&self) -> &Client {
         &self.inner.client
-    }
-
-    /// Values by key in a namespace.
-    pub fn kv(&self, namespace: impl Into<String>) -> Kv {
-        self.client().kv(namespace)
-    }
-
-    /// Documents of collections, on behalf of a service. They can be inserted, found, changed and deleted in a transaction.
-    /// Declaring, dropping and granting collections and watching documents are not possible.
-    ///
-    /// ```no_run
-    /// # async fn example(client: meshstore::Client) -> meshstore::Result<()> {
-    /// use meshstore::client::Isolation;
-    /// use serde_json::json;
-    ///
-    /// let transaction = client.begin_interactive(Isolation::Serializable).await?;
-    /// let accounts = transaction.broker("accounts");
-    /// let id = accounts.collection("users").insert(&json!({"email": "ada@example.org"})).await?;
-    /// accounts.collection("profiles").insert(&json!({"user": id, "name": "Ada"})).await?;
-    /// transaction.commit().await?; // both, or none
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn broker(&self, service: impl Into<String>) -> Broker {
-        self.client().broker(service)
-    }
-
-    /// The namespaces. Deleting and clearing them is not possible in a transaction.
-    pub fn namespaces(&self) -> Namespaces {
-        self.client().namespaces()
-    }
-
-    /// Messages between mesh nodes, except large ones.
-    pub fn messages(&self) -> Messages {
-        self.client().messages()
-    }
-
-    /// Shared state: bytes by key.
-    pub fn state(&self) -> State {
-        self.client().state()
-    }
-
-    /// The runtime state of mesh nodes.
-    pub fn node_state(&self) -> NodeStates {
-        self.client().node_state()
-    }
-
-    /// The routing table.
-    pub fn routes(&self) -> Routes {
-        self.client().routes()
-    }
-
-    /// Runtime configuration.
-    pub fn config(&self) -> Config {
-        self.client().config()
-    }
-
-    /// The definition of meshes. Its history, confirmations and rollbacks cannot be part of a transaction.
-    pub fn topology(&self) -> Topology {
-        self.client().topology()
-    }
-
-    /// The log of a consensus group. Deleting its entries is not possible in a transaction.
-    pub fn group_log(&self, group: &str) -> GroupLog {
-        self.client().group_log(group)
     }
 
     /// Commits all writes at one revision. If the transaction wrote nothing, the result has the revision that it read.

@@ -1,15 +1,18 @@
-//! Transactions that read before they write. There are two kinds: optimistic and interactive.
-//!
-//! The documentation for users is that of `meshstore::client::transaction`, in `src/lib.rs`.
+//! Transactions that read before they write. The leader keeps them, and a client has two handles on one: an [`OpenTransaction`], which
+//! saves round trips, and an [`InteractiveTransaction`], whose id other clients can use.
 
+mod buffer;
 mod failed_writes;
 mod interactive;
-mod optimistic;
+mod open;
 mod preconditions;
+mod records;
 
+pub(crate) use self::buffer::{Buffer, Passage};
 pub use self::{
+    buffer::Answers,
     failed_writes::{FailedWrites, PendingWrite},
     interactive::InteractiveTransaction,
-    optimistic::OpenTransaction,
+    open::{BeginOptions, OpenTransaction},
     preconditions::UnmetPrecondition,
 };

@@ -10,7 +10,6 @@ use meshstore_api::{
     proto::v1,
 };
 
-use super::optimistic::without_key;
 use crate::{Client, transport::rpc::Read};
 
 /// A precondition that did not hold, and the state of its record.
@@ -86,4 +85,12 @@ impl Client {
             Err(error) => Err(error),
         }
     }
+}
+
+/// Converts the response to a read by key into the record alone.
+fn without_key<A, T>(response: A) -> Result<Stored<T>>
+where
+    (String, Stored<T>): TryFrom<A, Error = Error>,
+{
+    <(String, Stored<T>)>::try_from(response).map(|(_, stored)| stored)
 }

@@ -23,6 +23,7 @@ use meshstore_api::{
         error_from_status,
         lease::{FENCE, fence_header},
         status::{CA, ENDPOINT, is_endpoint_error},
+        v1,
     },
     telemetry,
 };
@@ -41,7 +42,7 @@ use super::{
     failures::{FailedAttempts, FailureKind},
     liveness::{LivenessProbe, Work},
     multiplex::Connection,
-    rpc::{Kind, Method},
+    rpc::{Kind, Method, Rpc},
 };
 use crate::Client;
 
@@ -171,6 +172,8 @@ impl<'a> Call<'a> {
         self.may_be_slow =
             message.len() > limits::MULTIPLEXED_BYTES || (WRITES_BY_FILTER.contains(&path) && !selects_by_id());
         let may_be_slow = self.may_be_slow;
+        // A batch may end with a query.
+        self.may_be_slow |= path == v1::BatchRequest::METHOD.path;
         let send = |request, connection: Connection| async move {
             match may_be_slow {
                 // In the shared stream, a slow call would block all other calls.

@@ -317,7 +317,7 @@ impl Calls {
 }
 
 /// Converts the status in a response.
-fn to_status(CallStatus { code, message, details }: CallStatus) -> Status {
+pub(crate) fn to_status(CallStatus { code, message, details }: CallStatus) -> Status {
     Status::with_details(Code::from(code), message, details)
 }
 

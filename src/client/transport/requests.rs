@@ -179,6 +179,10 @@ impl Client {
     /// Records the revision of a write. If the address of the leader that applied it is not known, refreshes the list
     /// of members.
     pub(crate) fn observe_write(&self, Written { revision, leader_id }: Written) {
+        // A deferred write has neither.
+        if leader_id == 0 && revision == 0 {
+            return;
+        }
         self.shared.observe_revision(revision);
         let knows_leader_address = self.shared.endpoints.set_leader_id(leader_id);
         if !knows_leader_address && leader_id != 0 {

@@ -33,7 +33,7 @@ pub(crate) trait Rpc: Clone + Send + Sync + 'static {
 
 /// A unary method.
 pub(crate) struct Method {
-    pub(super) path: &'static str,
+    pub(crate) path: &'static str,
     /// Its name in error messages.
     pub(crate) name: &'static str,
     pub(super) kind: Kind,

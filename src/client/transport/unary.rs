@@ -15,7 +15,7 @@ use super::{
     endpoints::{Endpoint, Preference},
     rpc::{InjectedField, Method},
 };
-use crate::Client;
+use crate::{Client, transaction::Passage};
 
 /// The future of an encoded response.
 type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Result<Bytes>> + Send + 'a>>;
@@ -29,6 +29,14 @@ pub(crate) struct EncodedRequest {
 impl EncodedRequest {
     /// Sends the request unchanged, with retries.
     pub(super) fn send(self, mut call: Call<'_>) -> ResponseFuture<'_> {
+        if let Some(buffer) = &call.client().buffer {
+            return Box::pin(async move {
+                match buffer.call(call.client(), self.method.path, &self.message).await? {
+                    Passage::Answered(response) => Ok(response),
+                    Passage::Alone(inside) => Call::new(&inside, self.method.name, Preference::Leader).run(&self).await,
+                }
+            });
+        }
         Box::pin(async move { call.run(&self).await })
     }
 
@@ -48,6 +56,14 @@ impl EncodedRequest {
 
     /// Sends the request as a write of the client's session, with retries.
     pub(super) fn write(self, client: &Client) -> ResponseFuture<'_> {
+        if let Some(buffer) = &client.buffer {
+            return Box::pin(async move {
+                match buffer.call(client, self.method.path, &self.message).await? {
+                    Passage::Answered(response) => Ok(response),
+                    Passage::Alone(inside) => self.write(&inside).await,
+                }
+            });
+        }
         let call = Call::new(client, self.method.name, Preference::Leader);
         Box::pin(async move { client.retry_write(call, &self).await })
     }

@@ -1,23 +1,15 @@
-//! The handler of the Rust runner: it passes each message to Python as a job, and waits for the result.
+//! The handler of the Rust runner: it passes each job to Python, which reports its result.
 
-use std::sync::{
-    Mutex,
-    atomic::{AtomicU64, Ordering::Relaxed},
-};
+use std::sync::{Arc, Mutex};
 
-use meshstore_client::{
-    Delivery,
-    run::{Handler, Slot},
-};
-use pyo3::prelude::*;
-use tokio::sync::oneshot;
+use meshstore_client::run::{self, Handler};
+use pyo3::{exceptions::PyRuntimeError, prelude::*};
 
 use super::events::{Event, Events};
 use crate::{
     connection::Connection,
     errors,
-    message::Decoded,
-    receive,
+    receive::DeliveryFields,
     runtime::{ProcessLocal, ProcessRuntime, locked},
 };
 
@@ -26,75 +18,66 @@ use crate::{
 pub(crate) struct Job {
     #[pyo3(get)]
     id: u64,
-    delivery: ProcessLocal<Delivery>,
-    /// `None` once it is finished.
-    unfinished: ProcessLocal<Mutex<Option<Unfinished>>>,
+    /// `None` once it is finished. A thread cannot be cancelled, so one that has timed out still counts against the concurrency.
+    unfinished: ProcessLocal<Mutex<Option<run::Job>>>,
 }
 
-struct Unfinished {
-    /// Sends the handler's failure reason, or `None` on success.
-    failure: oneshot::Sender<Option<String>>,
-    /// A thread cannot be cancelled, so one that has timed out still counts against the concurrency.
-    _slot: Slot,
+impl Job {
+    fn new(runtime: ProcessRuntime, job: run::Job) -> Self {
+        Self { id: job.id(), unfinished: runtime.bind(Mutex::new(Some(job))) }
+    }
+
+    fn read<T>(&self, read: impl FnOnce(&run::Job) -> T) -> PyResult<T> {
+        locked(self.unfinished.get()?).as_ref().map(read).ok_or_else(|| PyRuntimeError::new_err("this job is finished"))
+    }
 }
 
 #[pymethods]
 impl Job {
-    /// The message, as a protobuf `Delivery`.
-    fn delivery(&self) -> PyResult<Decoded> {
-        receive::to_python(self.delivery.get()?).map_err(errors::to_exception)
+    /// The message.
+    fn delivery(&self) -> PyResult<DeliveryFields> {
+        self.read(|job| DeliveryFields::of(job.delivery()))?.map_err(errors::to_exception)
     }
 
-    /// A handle with the fence of the presence that has claimed the message.
+    /// The lease of the presence that has claimed the message.
+    fn lease(&self) -> PyResult<u64> {
+        self.read(|job| job.delivery().lease())
+    }
+
+    /// A handle with the fence of that presence.
     fn connection(&self) -> PyResult<Connection> {
-        Ok(Connection(self.delivery.runtime.bind(self.delivery.get()?.client().clone())))
+        Ok(Connection(self.unfinished.runtime.bind(self.read(|job| job.delivery().client().clone())?)))
     }
 
     /// Whether the runner no longer waits for the result.
     fn is_cancelled(&self) -> PyResult<bool> {
-        Ok(locked(self.unfinished.get()?).as_ref().is_none_or(|unfinished| unfinished.failure.is_closed()))
+        self.read(run::Job::is_cancelled)
     }
 
-    /// Lets the runner settle the message according to the handler's result, unless the handler has already settled it.
-    fn finish(&self, failure: Option<String>, is_settled: bool) -> PyResult<()> {
+    /// Lets the runner settle the message according to the handler's result, unless the handler has already settled it. Returns the
+    /// next job for the same thread or task, if a message is prefetched.
+    fn finish(&self, failure: Option<String>, is_settled: bool) -> PyResult<Option<Self>> {
+        let Some(job) = locked(self.unfinished.get()?).take() else { return Ok(None) };
         if is_settled {
-            self.delivery.get()?.mark_settled();
+            job.delivery().mark_settled();
         }
-        if let Some(unfinished) = locked(self.unfinished.get()?).take() {
-            // This fails if the job is cancelled.
-            let _ = unfinished.failure.send(failure);
-        }
-        Ok(())
+        let runtime = self.unfinished.runtime;
+        let _context = runtime.tokio.enter();
+        Ok(job.finish(failure).map(|next| Self::new(runtime, next)))
     }
 }
 
-/// Notifies Python if the runner drops a handler's future before the job is finished.
-struct CancelOnDrop {
-    id: u64,
-    events: Option<Events>,
+pub(super) struct PythonHandler {
+    pub(super) runtime: ProcessRuntime,
+    pub(super) events: Events,
 }
 
-impl Drop for CancelOnDrop {
-    fn drop(&mut self) {
-        if let Some(events) = &self.events {
-            events.push(Event::Cancelled(self.id));
-        }
+impl Handler for PythonHandler {
+    fn start(self: Arc<Self>, job: run::Job) {
+        self.events.push(Event::Job(Box::new(Job::new(self.runtime, job))));
     }
-}
 
-pub(super) fn handler(runtime: ProcessRuntime, events: Events) -> Handler {
-    let next_id = AtomicU64::new(0);
-    Handler::with_slot(move |delivery, slot| {
-        let id = next_id.fetch_add(1, Relaxed);
-        let (failure, finished) = oneshot::channel();
-        let unfinished = runtime.bind(Mutex::new(Some(Unfinished { failure, _slot: slot })));
-        events.push(Event::Job(Box::new(Job { id, delivery: runtime.bind(delivery), unfinished })));
-        let cancel = CancelOnDrop { id, events: Some(events.clone()) };
-        async move {
-            let mut cancel = cancel;
-            let failure = finished.await.unwrap_or_else(|_| Some("the handler was abandoned".into()));
-            cancel.events = None;
-            failure.map_or(Ok(()), |reason| Err(reason.into()))
-        }
-    })
+    fn cancel(&self, id: u64) {
+        self.events.push(Event::Cancelled(id));
+    }
 }

@@ -5,7 +5,10 @@ mod job;
 
 use std::{
     path::PathBuf,
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -89,7 +92,7 @@ enum AnyRunner {
 }
 
 impl AnyRunner {
-    async fn run(&self, handler: Handler) -> Result<StopReason> {
+    async fn run(&self, handler: Arc<dyn Handler>) -> Result<StopReason> {
         match self {
             Self::Mailbox(runner) => runner.run_with(handler).await,
             Self::Engine(runner) => runner.run_with(handler).await,
@@ -216,7 +219,7 @@ impl Runner {
                 "this runner was started before: create a new one".into(),
             )));
         }
-        let handler = job::handler(self.shared.runtime, events.clone());
+        let handler = Arc::new(job::PythonHandler { runtime: self.shared.runtime, events: events.clone() });
         let run = run_and_report(runner.clone(), handler, events.clone());
         self.shared.runtime.tokio.spawn(run.with_subscriber(events.subscriber()));
         Ok(())
@@ -335,7 +338,7 @@ impl Runner {
 }
 
 /// Runs the runner, and queues an event for each status change and for the final outcome.
-async fn run_and_report(runner: AnyRunner, handler: Handler, events: Events) {
+async fn run_and_report(runner: AnyRunner, handler: Arc<dyn Handler>, events: Events) {
     let mut status = runner.watch_status();
     let report = async {
         while status.changed().await.is_ok() {

@@ -30,8 +30,8 @@ fn positive_duration(text: &str) -> Result<Duration, String> {
             Commands take part in the transaction if you pass its ID with --transaction or MESHSTORE_TRANSACTION. \
             Their changes take effect only with `meshstore kv commit`.\n\n\
             This works for kv (except clear, status, index, namespace delete and namespace swap), doc, mesh, log, \
-            state, node-state, route, config, and message (except large messages). Other commands that use the \
-            cluster fail while MESHSTORE_TRANSACTION is set.\n\n\
+            state, node-state, route, config, message (except large messages), and mailbox send, publish, ack and \
+            relay. Other commands that use the cluster fail while MESHSTORE_TRANSACTION is set.\n\n\
             Example:\n  \
             export MESHSTORE_TRANSACTION=$(meshstore kv begin)\n  \
             meshstore kv set user:1 '{\"name\": \"Ada\"}' -n users\n  \

@@ -3,6 +3,7 @@
 use std::{thread, time::Duration};
 
 use clap::Args;
+use meshstore_api::limits;
 use meshstore_api::{
     Error,
     model::{kind, millis},
@@ -18,7 +19,10 @@ use super::envelope::HopArgs;
 use crate::{
     commands::message,
     failure::Failure,
-    input::options::duration,
+    input::{
+        self,
+        options::{TransactionArgs, duration},
+    },
     output::{self, Output},
     session::Session,
     signals::Signals,
@@ -55,6 +59,17 @@ pub(crate) struct Claims {
 }
 
 #[derive(Args, Debug)]
+pub(crate) struct Ack {
+    #[command(flatten)]
+    claims: Claims,
+    /// Also send this reply to the message: text, @FILE, or - for standard input
+    #[arg(long, value_name = "CONTENT", allow_hyphen_values = true)]
+    reply: Option<String>,
+    #[command(flatten)]
+    pub(crate) transaction_args: TransactionArgs,
+}
+
+#[derive(Args, Debug)]
 pub(crate) struct Relay {
     #[command(flatten)]
     claims: Claims,
@@ -63,6 +78,8 @@ pub(crate) struct Relay {
     to: String,
     #[command(flatten)]
     hop: HopArgs,
+    #[command(flatten)]
+    pub(crate) transaction_args: TransactionArgs,
 }
 
 #[derive(Args, Debug)]
@@ -160,23 +177,42 @@ fn text(delivery: &Delivery) -> String {
     output::fields(&fields)
 }
 
-impl Claims {
-    pub(super) async fn ack(self, session: &Session) -> Result<(), Failure> {
-        let revision = session.writer()?.mailbox(self.mailbox).ack(self.claims).await?.revision;
-        session.out.print(&json!({ "revision": revision }), || format!("acknowledged at revision {revision}"))
+impl Ack {
+    pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let Self { claims: Claims { mailbox, claims }, reply, .. } = self;
+        let client = session.writer()?;
+        let mut mail = Vec::new();
+        if let Some(reply) = reply {
+            let [claim] = claims.as_slice() else { return Err(Failure::usage("--reply takes exactly one claim")) };
+            let content = input::bytes_up_to(&reply, limits::VALUE_BYTES)?;
+            let envelope = client.outside().messages().get(&claim.id).await?.value.envelope;
+            if envelope.reply_to.is_empty() {
+                return Err(Failure::usage("the message has no reply_to, so its sender expects no reply"));
+            }
+            mail.push(Mail::new(&mailbox, envelope.reply_to, content).with_correlation_id(envelope.correlation_id));
+        }
+        let committed = client.mailbox(mailbox).commit_mail(MailTransaction { claims, ..mail.into() }).await?;
+        print_settled(session, "acknowledged", committed.revision)
     }
+}
+
+fn print_settled(session: &Session, verb: &str, revision: u64) -> Result<(), Failure> {
+    session.out.print(&json!({ "revision": revision }), || match session.out.in_transaction {
+        true => Output::pending_commit(revision),
+        false => format!("{verb} at revision {revision}"),
+    })
 }
 
 impl Relay {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
-        let Self { claims: Claims { mailbox, claims }, to, hop } = self;
+        let Self { claims: Claims { mailbox, claims }, to, hop, .. } = self;
         let mut transaction = MailTransaction::default();
         for claim in claims {
             let received = Message { id: claim.id.clone(), to: mailbox.clone(), ..Message::default() };
             transaction = transaction.ack(claim).send(hop.apply_to(Mail::forwarding(&received, &to)));
         }
         let revision = session.writer()?.mailbox(mailbox).commit_mail(transaction).await?.revision;
-        session.out.print(&json!({ "revision": revision }), || format!("relayed at revision {revision}"))
+        print_settled(session, "relayed", revision)
     }
 }
 

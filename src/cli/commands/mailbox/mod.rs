@@ -30,7 +30,7 @@ pub(crate) enum Command {
     Receive(consume::Receive),
     /// Acknowledge claimed messages, which deletes them
     #[command(after_help = "Example:\n  meshstore mailbox ack node-2 m-7:5629499534213")]
-    Ack(consume::Claims),
+    Ack(consume::Ack),
     /// Acknowledge claimed messages and pass them on, with their ids, envelopes and contents
     #[command(after_help = "Example:\n  meshstore mailbox relay node-2 m-7:5629499534213 --to node-3")]
     Relay(consume::Relay),
@@ -127,7 +127,7 @@ impl Command {
             Self::Send(send) => send.run(session).await,
             Self::Publish(publish) => publish.run(session).await,
             Self::Receive(receive) => receive.run(session).await,
-            Self::Ack(claims) => claims.ack(session).await,
+            Self::Ack(ack) => ack.run(session).await,
             Self::Relay(relay) => relay.run(session).await,
             Self::Nack(nack) => nack.run(session).await,
             Self::Extend(extend) => extend.run(session).await,

@@ -29,6 +29,8 @@ pub(crate) struct Send {
     dedup_key: Option<String>,
     #[command(flatten)]
     envelope: EnvelopeArgs,
+    #[command(flatten)]
+    pub(crate) transaction_args: TransactionArgs,
     /// Content of the message, at most 64 MiB, or 1 MiB with --dedup-key [default: standard input]
     #[arg(allow_hyphen_values = true)]
     content: Option<String>,
@@ -56,7 +58,7 @@ pub(crate) struct Publish {
 
 impl Send {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
-        let Self { from, to, id, dedup_key, envelope, content } = self;
+        let Self { from, to, id, dedup_key, envelope, content, .. } = self;
         let content = input::bytes_up_to(&input::or_stdin(content)?, limits::LARGE_MESSAGE_BYTES)?;
         let mail =
             Mail::new(from, to, content).with_id(id.unwrap_or_default()).with_dedup_key(dedup_key.unwrap_or_default());
@@ -66,6 +68,7 @@ impl Send {
             let json = json!({ "id": id, "duplicate": duplicate, "revision": revision });
             session.out.print(&json, || match duplicate {
                 true => format!("not sent: it is a duplicate of {}", output::key(&id)),
+                false if session.out.in_transaction => Output::pending_commit(revision),
                 false => format!("sent {} at revision {revision}", output::key(&id)),
             })?;
         }

@@ -1,8 +1,7 @@
-//! A prefetching consumer: one message at a time for the handler, and one round trip for many.
+//! The loop that receives and acknowledges in batches, for runners and for programs that take one message at a time.
 //!
 //! The next batch is requested only when the previous one is used up, and the request carries the acknowledgements. So
-//! a suspected poison message, which the node sends alone on its last delivery attempt, is never held together with
-//! other messages.
+//! a suspected poison message, which the node sends alone, is never held together with prefetched messages.
 //!
 //! Each batch is *due* shortly after its arrival. Then a background task releases what the handler has not taken, and
 //! sends the acknowledgements, so that a slow handler does not withhold messages from other consumers. With a fast
@@ -22,7 +21,7 @@ use meshstore_api::{
 use tokio::{
     sync::{Mutex as AsyncMutex, Notify, watch},
     task::AbortHandle,
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until, timeout, timeout_at},
 };
 
 use super::{
@@ -33,6 +32,10 @@ use crate::{Written, transport::endpoints::Preference};
 
 /// The longest time for which prefetched messages and acknowledgements are held back.
 const MAX_HOLD: Duration = Duration::from_millis(250);
+/// How long an acknowledgement waits for others, if no request for a batch is about to carry it.
+const ACK_DELAY: Duration = Duration::from_millis(1);
+/// A batch is at most this many times as large as the previous one.
+const MAX_GROWTH: u32 = 8;
 /// The pause after the acknowledgements could not be sent in the background.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -46,16 +49,14 @@ impl Mailbox {
             let rule = format!("must be from 1 to {}", limits::MAILBOX_BATCH);
             return Err(Error::invalid("prefetch", prefetch.to_string(), rule));
         }
-        let inner = Arc::new(Inner::new(self.clone(), prefetch));
-        let timers = tokio::spawn(Arc::clone(&inner).run_timers()).abort_handle();
-        Ok(Consumer { inner, timers })
+        Ok(Consumer::start(Inner::new(self.clone(), prefetch)))
     }
 }
 
 /// Hands out the messages of a mailbox one at a time, and receives and acknowledges them in batches; see [`Mailbox::consumer`].
 ///
-/// The batch size starts at one message, and doubles as long as the handler finishes each batch within 250 ms.
-/// Prefetched messages that have waited that long are released. If the consumer is dropped, it [closes](Self::close) in
+/// The batch size starts at one message, and grows to as many as the handler finishes in about 100 ms. Prefetched messages
+/// that have waited for 250 ms are released. If the consumer is dropped, it [closes](Self::close) in
 /// the background.
 ///
 /// ```no_run
@@ -79,6 +80,40 @@ pub struct Consumer {
 impl Consumer {
     /// A maximum batch size that suits most handlers.
     pub const DEFAULT_PREFETCH: u32 = 64;
+
+    fn start(inner: Inner) -> Self {
+        let inner = Arc::new(inner);
+        Self { timers: tokio::spawn(Arc::clone(&inner).run_timers()).abort_handle(), inner }
+    }
+
+    /// A consumer that leaves large content in the store, since a runner keeps the claim alive while it fetches that.
+    pub(in crate::mesh) fn for_runner(mailbox: Mailbox, prefetch: u32) -> Self {
+        Self::start(Inner { fetches_content: false, ..Inner::new(mailbox, prefetch) })
+    }
+
+    /// Makes one call for the next batch, of at least `wanted` messages if there are that many, unless a message is prefetched.
+    /// Cancel-safe.
+    pub(in crate::mesh) async fn fill(&self, wanted: u32, wait: Duration) -> Result<()> {
+        let _receiving = self.inner.receiving.lock().await;
+        self.inner.fill(wanted, wait).await
+    }
+
+    /// The next message, if one is prefetched and `accepts` it.
+    pub(in crate::mesh) fn take_if(&self, accepts: impl FnOnce(&Delivery) -> bool) -> Option<Delivery> {
+        let mut state = self.inner.state();
+        if state.buffer.front().is_some_and(accepts) { state.take() } else { None }
+    }
+
+    /// Takes the prefetched messages that `selects` accepts.
+    pub(in crate::mesh) fn take_all(&self, selects: impl Fn(&Delivery) -> bool) -> VecDeque<Delivery> {
+        let buffer = &mut self.inner.state().buffer;
+        let selected;
+        (selected, *buffer) = match buffer.iter().any(&selects) {
+            true => std::mem::take(buffer).into_iter().partition(selects),
+            false => (VecDeque::new(), std::mem::take(buffer)),
+        };
+        selected
+    }
 
     /// The next message. It waits for as long as there is none, and returns `None` once the consumer is closed. Cancel-safe.
     ///
@@ -111,8 +146,10 @@ impl Consumer {
     pub fn ack(&self, claim: Claim) {
         // An id of invalid length matches no message, and the node would refuse every request that carries it.
         if (1..=limits::ID_BYTES).contains(&claim.id.len()) {
-            self.inner.state().add_ack(claim);
-            self.inner.has_acks.notify_one();
+            let is_first = self.inner.state().add_ack(claim);
+            if is_first {
+                self.inner.has_acks.notify_one();
+            }
         }
     }
 
@@ -142,6 +179,7 @@ impl Drop for Consumer {
 #[derive(Debug)]
 struct Inner {
     mailbox: Mailbox,
+    fetches_content: bool,
     state: Mutex<State>,
     /// Held while messages are received or released, so that no later message overtakes those that are being released.
     receiving: AsyncMutex<()>,
@@ -154,6 +192,7 @@ impl Inner {
     fn new(mailbox: Mailbox, prefetch: u32) -> Self {
         Self {
             mailbox,
+            fetches_content: true,
             state: Mutex::new(State::new(prefetch)),
             receiving: AsyncMutex::default(),
             has_messages: Notify::new(),
@@ -173,22 +212,26 @@ impl Inner {
         // The lock may be held by another caller with a longer wait, so this needs a timeout. The timeout is at least
         // `MAX_HOLD`, because a background release holds the lock for one round trip.
         let Ok(_receiving) = timeout(wait.max(MAX_HOLD), self.receiving.lock()).await else { return Ok(None) };
-        if let Some(delivery) = self.state().take() {
-            return Ok(Some(delivery));
-        }
-        self.release_if_due().await?;
-        let window = self.state().next_window();
         loop {
-            let mut deliveries = self.consume(window, remaining().min(MAX_POLL_WAIT)).await?.into_iter();
-            if let Some(first) = deliveries.next() {
-                self.state().begin_batch(first.claim_time(), deliveries.collect());
-                self.has_messages.notify_one();
-                return Ok(Some(first));
-            }
-            if millis(remaining()) == 0 {
-                return Ok(None);
+            self.fill(1, remaining().min(MAX_POLL_WAIT)).await?;
+            let next = self.state().take();
+            if next.is_some() || millis(remaining()) == 0 {
+                return Ok(next);
             }
         }
+    }
+
+    /// Makes one call for the next batch, unless the buffer has a message. The caller holds `receiving`.
+    async fn fill(&self, wanted: u32, wait: Duration) -> Result<()> {
+        self.release_if_due().await?;
+        if !self.state().buffer.is_empty() {
+            return Ok(());
+        }
+        let max_messages = self.state().next_window().max(wanted);
+        let batch = self.consume(max_messages, wait).await?;
+        self.state().begin_batch(batch, max_messages);
+        self.has_messages.notify_one();
+        Ok(())
     }
 
     /// Sends the acknowledgements, and waits for up to `max_messages`.
@@ -202,12 +245,14 @@ impl Inner {
             claim_ms: claim_ms(mailbox.claim_time),
             lease: mailbox.lease,
             request_id: pending.request_id,
+            prefetch: true,
             ..request
         };
         let receive = async {
             let response = mailbox.client.long_poll(wait, request).await?;
             acks.confirm(&response);
-            with_content(mailbox.deliveries(response.deliveries)?).await
+            let deliveries = mailbox.deliveries(response.deliveries)?;
+            if self.fetches_content { with_content(deliveries).await } else { Ok(deliveries) }
         };
         pending.finish(receive.await)
     }
@@ -233,7 +278,7 @@ impl Inner {
         // The messages stay in the buffer until they are released, so that they are not forgotten if this call fails or
         // is cancelled.
         self.mailbox.release(claims).await?;
-        self.state().buffer.clear();
+        self.state().drop_released();
         Ok(())
     }
 
@@ -267,12 +312,26 @@ impl Inner {
     async fn flush_when_due(&self) {
         loop {
             self.has_acks.notified().await;
-            self.sleep_until_due().await;
-            while let Err(error) = self.flush().await {
-                tracing::debug!(%error, "acknowledgements were not sent");
-                sleep(RETRY_INTERVAL).await;
+            sleep(ACK_DELAY).await;
+            while let Some(due_at) = self.ack_deadline() {
+                if Instant::now() < due_at {
+                    // Whether woken or timed out, the loop checks again.
+                    let _ = timeout_at(due_at, self.has_acks.notified()).await;
+                    sleep(ACK_DELAY).await;
+                } else if let Err(error) = self.flush().await {
+                    tracing::debug!(%error, "acknowledgements were not sent");
+                    sleep(RETRY_INTERVAL).await;
+                }
             }
         }
+    }
+
+    /// When the waiting acknowledgements must be sent on their own; `None` if there are none. A request that is on its way cannot
+    /// carry them, and may wait long.
+    fn ack_deadline(&self) -> Option<Instant> {
+        let state = self.state();
+        let is_receiving = self.receiving.try_lock().is_err();
+        state.has_unsent_acks.then(|| if is_receiving { Instant::now() } else { state.due_at })
     }
 
     /// Waits until the latest batch is due. A batch that arrives in the meantime extends the wait.
@@ -288,17 +347,27 @@ impl Inner {
 struct State {
     /// The messages of the latest batch that the handler has not taken.
     buffer: VecDeque<Delivery>,
-    /// The number of messages in that batch; 0 once the window has been adapted to it.
-    batch_size: usize,
+    /// That batch, until the window has been adapted to it.
+    batch: Option<Batch>,
     due_at: Instant,
     /// The maximum number of messages in a batch, from 1 to `prefetch`.
     window: u32,
     prefetch: u32,
     /// The acknowledgements that no node has confirmed, by sequence number.
     acks: BTreeMap<u64, UnconfirmedAck>,
+    has_unsent_acks: bool,
     last_ack: u64,
     lost: u64,
     is_closed: bool,
+}
+
+#[derive(Debug)]
+struct Batch {
+    arrived_at: Instant,
+    /// How many of its messages were not released.
+    used: usize,
+    /// Whether it had as many messages as were requested.
+    is_full: bool,
 }
 
 #[derive(Debug)]
@@ -311,22 +380,31 @@ impl State {
     fn new(prefetch: u32) -> Self {
         Self {
             buffer: VecDeque::new(),
-            batch_size: 0,
+            batch: None,
             due_at: Instant::now(),
             window: 1,
             prefetch,
             acks: BTreeMap::new(),
+            has_unsent_acks: false,
             last_ack: 0,
             lost: 0,
             is_closed: false,
         }
     }
 
-    /// Begins a batch whose first message goes straight to the handler.
-    fn begin_batch(&mut self, claim_time: Duration, rest: VecDeque<Delivery>) {
-        self.due_at = Instant::now() + MAX_HOLD.min(claim_time / 2);
-        self.batch_size = 1 + rest.len();
-        self.buffer = rest;
+    fn begin_batch(&mut self, messages: Vec<Delivery>, requested: u32) {
+        let Some(first) = messages.first() else { return };
+        let arrived_at = Instant::now();
+        self.due_at = arrived_at + MAX_HOLD.min(first.claim_time() / 3);
+        self.batch = Some(Batch { arrived_at, used: messages.len(), is_full: messages.len() == requested as usize });
+        self.buffer = messages.into();
+    }
+
+    fn drop_released(&mut self) {
+        if let Some(batch) = &mut self.batch {
+            batch.used -= self.buffer.len();
+        }
+        self.buffer.clear();
     }
 
     fn is_due(&self) -> bool {
@@ -338,9 +416,11 @@ impl State {
         if self.is_due() { None } else { self.buffer.pop_front() }
     }
 
-    fn add_ack(&mut self, claim: Claim) {
+    /// Returns whether it is the only one that waits.
+    fn add_ack(&mut self, claim: Claim) -> bool {
         self.last_ack += 1;
         self.acks.insert(self.last_ack, UnconfirmedAck { claim, is_in_flight: false });
+        !std::mem::replace(&mut self.has_unsent_acks, true)
     }
 
     /// The acknowledgements for one call, which may name each message only once, with their sequence numbers.
@@ -358,6 +438,7 @@ impl State {
             *is_in_flight = true;
             sent.push((*number, claim.clone()));
         }
+        self.has_unsent_acks = self.acks.values().any(|ack| !ack.is_in_flight);
         sent
     }
 
@@ -365,14 +446,15 @@ impl State {
         if self.is_due() { self.buffer.iter().map(Delivery::claim).collect() } else { Vec::new() }
     }
 
-    /// Adapts the window to the time that the handler took for the latest batch. The window grows only if that batch
-    /// filled it.
+    /// Adapts the window to the speed of the handler in the latest batch, so that the next takes well under its hold time. The window
+    /// grows only if that batch was full.
     fn next_window(&mut self) -> u32 {
-        match std::mem::take(&mut self.batch_size) {
-            0 => {}
-            _ if self.is_due() => self.window = (self.window / 2).max(1),
-            size if size == self.window as usize => self.window = (self.window * 2).min(self.prefetch),
-            _ => {}
+        if let Some(Batch { arrived_at, used, is_full }) = self.batch.take() {
+            let used = u32::try_from(used).unwrap_or(u32::MAX);
+            let target = (self.due_at - arrived_at) * 2 / 5;
+            let affordable = (target * used).as_nanos() / arrived_at.elapsed().as_nanos().max(1);
+            let largest = if is_full { used.saturating_mul(MAX_GROWTH).min(self.prefetch) } else { self.window };
+            self.window = u32::try_from(affordable).unwrap_or(u32::MAX).min(largest).max(1);
         }
         self.window
     }
@@ -414,6 +496,7 @@ impl Drop for PendingAcks<'_> {
         for number in &self.numbers {
             if let Some(ack) = state.acks.get_mut(number) {
                 ack.is_in_flight = false;
+                state.has_unsent_acks = true;
                 self.consumer.has_acks.notify_one();
             }
         }

@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -34,13 +34,22 @@ use crate::{Message, ReadMode, Stored, Transaction, Written};
 pub struct Delivery {
     mailbox: Arc<Mailbox>,
     claimed: ClaimedMessage,
-    /// Shared by its clones, so that a runner does not settle a message that the handler has already settled.
-    is_settled: Arc<AtomicBool>,
+    progress: Arc<Progress>,
+}
+
+/// What the clones of a delivery share, so that a runner knows what its handler has done.
+#[derive(Debug, Default)]
+struct Progress {
+    is_settled: AtomicBool,
+    /// Whether the last attempt to commit has lost a race.
+    has_conflict: AtomicBool,
+    /// The conditions of the last commit. If the same ones fail again, that is no race.
+    conditions: Mutex<Transaction>,
 }
 
 impl Delivery {
     pub(super) fn new(mailbox: Arc<Mailbox>, claimed: ClaimedMessage) -> Self {
-        Self { mailbox, claimed, is_settled: Arc::default() }
+        Self { mailbox, claimed, progress: Arc::default() }
     }
 
     /// The message, with its content of any size.
@@ -100,6 +109,12 @@ impl Delivery {
     /// How many times the message was delivered, including this one: 1 at first.
     pub fn delivery_count(&self) -> u32 {
         self.claimed.delivery_count
+    }
+
+    /// Like [`delivery_count`](Self::delivery_count), without the deliveries that were lost in a prefetched batch. This is what counts
+    /// towards `max_attempts` and `max_deliveries`.
+    pub fn attempt(&self) -> u32 {
+        self.claimed.delivery_count.saturating_sub(self.claimed.excused_deliveries)
     }
 
     /// The duration of the claim at the time when the message was received.
@@ -168,7 +183,13 @@ impl Delivery {
 
     /// Deletes the message in a transaction that also sends, forwards or publishes mail; see [`Mailbox::commit_mail`].
     pub async fn commit_mail(&self, transaction: impl Into<MailTransaction>) -> Result<Committed> {
-        self.settle(self.mailbox.commit_mail(transaction.into().ack(self.claim()))).await
+        let transaction = transaction.into().ack(self.claim());
+        let conditions = Transaction { changes: Vec::new(), ..transaction.transaction.clone() };
+        self.settle(self.mailbox.commit_mail(transaction)).await.inspect_err(|error| {
+            let mut previous = self.progress.conditions.lock().unwrap_or_else(PoisonError::into_inner);
+            self.set_conflict(matches!(error, Error::ConditionFailed(_)) && *previous != conditions);
+            *previous = conditions;
+        })
     }
 
     /// Returns the message to the queue, to be delivered again after a delay.
@@ -198,16 +219,31 @@ impl Delivery {
         &self.mailbox.client
     }
 
+    /// The lease with which the claim ends; 0 if there is none.
+    #[doc(hidden)] // For the Python package.
+    pub fn lease(&self) -> u64 {
+        self.mailbox.lease
+    }
+
     pub(in crate::mesh) fn is_settled(&self) -> bool {
-        self.is_settled.load(Relaxed)
+        self.progress.is_settled.load(Relaxed)
     }
 
     #[doc(hidden)] // For the Python package, which settles messages with calls of its own.
     pub fn mark_settled(&self) {
-        self.is_settled.store(true, Relaxed);
+        self.progress.is_settled.store(true, Relaxed);
     }
 
-    async fn settle<T>(&self, call: impl Future<Output = Result<T>>) -> Result<T> {
+    pub(super) fn set_conflict(&self, has_conflict: bool) {
+        self.progress.has_conflict.store(has_conflict, Relaxed);
+    }
+
+    /// Whether a commit has lost a race since this was last called.
+    pub(in crate::mesh) fn take_conflict(&self) -> bool {
+        self.progress.has_conflict.swap(false, Relaxed)
+    }
+
+    pub(super) async fn settle<T>(&self, call: impl Future<Output = Result<T>>) -> Result<T> {
         self.in_trace(call).await.inspect(|_| self.mark_settled())
     }
 

@@ -10,6 +10,7 @@ mod receive;
 mod request;
 mod send;
 mod subscriptions;
+mod transaction;
 
 use std::time::Duration;
 
@@ -29,6 +30,7 @@ pub use self::{
     delivery::Delivery,
     request::{Recipient, Reply},
     send::Committed,
+    transaction::DeliveryTransaction,
 };
 use crate::Client;
 

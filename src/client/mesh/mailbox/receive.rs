@@ -75,11 +75,11 @@ impl Mailbox {
         pending.finish(outcome)
     }
 
-    /// Makes one call, and leaves large content in the store.
-    pub(in crate::mesh) async fn claim(&self, max_messages: u32, wait: Duration) -> Result<Vec<Delivery>> {
-        let pending = PendingReceive::begin(self);
-        let outcome = self.claim_as(pending.request_id, max_messages, wait).await;
-        pending.finish(outcome)
+    /// Waits in a call that receives nothing, which shows the store that the mailbox has a consumer.
+    pub(in crate::mesh) async fn stand_by(&self) -> Result<()> {
+        let request =
+            v1::ConsumeRequest { mailbox: self.name.clone(), wait_ms: millis(MAX_POLL_WAIT), ..Default::default() };
+        self.client.long_poll(MAX_POLL_WAIT, request).await.map(drop)
     }
 
     async fn claim_as(&self, request_id: u64, max_messages: u32, wait: Duration) -> Result<Vec<Delivery>> {
@@ -135,7 +135,7 @@ impl Mailbox {
     /// Forwards or parks the messages in an engine's mailbox that are addressed to other nodes: those in `claims`, and
     /// with `include_ready` also unclaimed ones at the head of the queue. Returns whether there were any.
     #[doc(hidden)] // For the workloads, which forward without a runner.
-    pub async fn route(&self, claims: Vec<Claim>, include_ready: bool) -> Result<bool> {
+    pub async fn forward_transit(&self, claims: Vec<Claim>, include_ready: bool) -> Result<bool> {
         let request = v1::RouteMailRequest { mailbox: self.name.clone(), claims: list::convert(claims), include_ready };
         Ok(self.client.call(Preference::Leader, request).await?.routed)
     }

@@ -12,7 +12,7 @@ use meshstore_api::{
 };
 use tokio::time::{Instant, timeout_at};
 
-use super::Mailbox;
+use super::{Mail, Mailbox};
 use crate::{
     Written,
     transport::{call::Call, endpoints::Preference, rpc::Rpc},
@@ -67,17 +67,13 @@ pub struct Reply {
 
 impl Mailbox {
     /// Sends a request from this mailbox's owner, and waits up to `timeout` (at most 5 minutes) for the reply. It is sent once, even
-    /// if the leader changes. This mailbox needs no consumer.
+    /// if the leader changes. This mailbox needs no consumer. `mail` is the content, or a [`Mail::of`] with headers, a correlation id,
+    /// an ordering key or a deduplication key.
     ///
-    /// Errors: `NotFound` of the kind `consumer` or `service` if the recipient has no consumer or instance; `Refused`
+    /// Errors: `AlreadyExists` for a duplicate; `NotFound` of the kind `consumer` or `service` if the recipient has no consumer or instance; `Refused`
     /// if the handler has failed; `Unknown`; `DeadlineExceeded`. After a timeout the request is no longer delivered, and unless
     /// the error [may have applied](Error::may_have_applied), no handler has committed changes for it, or ever will.
-    pub async fn request(
-        &self,
-        to: impl Into<Recipient>,
-        content: impl Into<Bytes>,
-        timeout: Duration,
-    ) -> Result<Reply> {
+    pub async fn request(&self, to: impl Into<Recipient>, mail: impl Into<Mail>, timeout: Duration) -> Result<Reply> {
         let to = to.into();
         if !(1..=limits::REQUEST_TIMEOUT_MAX_MS).contains(&millis(timeout)) {
             return Err(Error::invalid("timeout", format!("{timeout:?}"), "must be from 1 millisecond to 5 minutes"));
@@ -89,7 +85,7 @@ impl Mailbox {
             may_have_applied: doubt.is_some(),
         };
         let expires_at = Instant::now() + timeout;
-        let outcome = self.await_outcome(self.new_request(to.clone(), content.into()), expires_at);
+        let outcome = self.await_outcome(self.new_request(to.clone(), mail.into())?, expires_at);
         let response = timeout_at(expires_at + WITHDRAWAL_TIMEOUT, outcome)
             .await
             .map_err(|_| timed_out(Some("the store did not respond")))??;
@@ -107,19 +103,28 @@ impl Mailbox {
         }
     }
 
-    fn new_request(&self, to: Recipient, content: Bytes) -> v1::RequestReplyRequest {
-        let random = || self.client.shared.trace_ids.next().to_be_bytes();
-        let request = v1::RequestReplyRequest {
-            request_id: [random(), random()].concat().into(),
-            from: self.name.clone(),
-            mesh: self.mesh.clone(),
-            content,
-            ..Default::default()
-        };
-        match to {
-            Recipient::Mailbox(to) => v1::RequestReplyRequest { to, ..request },
-            Recipient::Service(service) => v1::RequestReplyRequest { service, ..request },
+    /// Errors: `InvalidArgument`.
+    fn new_request(&self, to: Recipient, mail: Mail) -> Result<v1::RequestReplyRequest> {
+        let Mail { message, dedup_key, service, delay_ms, ttl_ms, forwards, .. } = self.addressed(to, mail);
+        if delay_ms > 0 || ttl_ms > 0 || !forwards.is_empty() || !message.id.is_empty() {
+            return Err(Error::invalid(
+                "mail",
+                "",
+                "of a request can have no id, delay or time to live, and forwards nothing",
+            ));
         }
+        let random = || self.client.shared.trace_ids.next().to_be_bytes();
+        Ok(v1::RequestReplyRequest {
+            request_id: [random(), random()].concat().into(),
+            from: message.from,
+            to: message.to,
+            service,
+            mesh: self.mesh.clone(),
+            content: message.content,
+            timeout_ms: 0,
+            envelope: Some(message.envelope).filter(|envelope| !envelope.is_empty()).map(Into::into),
+            dedup_key,
+        })
     }
 
     /// Repeats the call until the request is no longer pending.

@@ -9,7 +9,7 @@ use meshstore_api::{
     },
 };
 
-use super::{Claim, Mail, MailReceipt, MailTransaction, Mailbox, Mailboxes};
+use super::{Claim, Mail, MailReceipt, MailTransaction, Mailbox, Mailboxes, Recipient};
 use crate::{Client, Written};
 
 /// The outcome of a [`MailTransaction`].
@@ -80,11 +80,42 @@ impl Mailbox {
         Mail::publication(&self.name, subject, content)
     }
 
-    /// Sends a message of up to 64 MiB *from* this mailbox's owner to another. Returns its id.
+    /// Sends a message of up to 64 MiB *from* this mailbox's owner to a mailbox or a service. `mail` is the content, or a
+    /// [`Mail::of`] with options. Returns its id.
     ///
-    /// Errors: as for [`commit_mail`](Self::commit_mail).
-    pub async fn send(&self, to: impl Into<String>, content: impl Into<Bytes>) -> Result<String> {
-        Ok(self.send_mail(self.mail_to(to, content)).await?.id)
+    /// Errors: `NotFound` for the service; those of [`commit_mail`](Self::commit_mail).
+    pub async fn send(&self, to: impl Into<Recipient>, mail: impl Into<Mail>) -> Result<String> {
+        Ok(self.send_mail(self.addressed(to.into(), mail.into())).await?.id)
+    }
+
+    /// Like [`send`](Self::send), from a node's mailbox, but the engines forward the message hop by hop.
+    pub async fn route(&self, destination: impl Into<Recipient>, mail: impl Into<Mail>) -> Result<String> {
+        Ok(self.send_mail(self.routed(destination.into(), mail.into())?).await?.id)
+    }
+
+    pub(super) fn addressed(&self, to: Recipient, mut mail: Mail) -> Mail {
+        mail.message.from.clone_from(&self.name);
+        (mail.message.to, mail.service) = match to {
+            Recipient::Mailbox(to) => (to, String::new()),
+            Recipient::Service(service) => (String::new(), service),
+        };
+        mail
+    }
+
+    /// Errors: `InvalidArgument`.
+    pub(super) fn routed(&self, destination: Recipient, mail: Mail) -> Result<Mail> {
+        let mut mail = self.addressed(destination, mail);
+        if mail.message.to.is_empty() && mail.service.is_empty() {
+            return Err(Error::invalid("destination", "", "must be the name of a node or a service"));
+        }
+        mail.message.envelope.destination = std::mem::replace(&mut mail.message.to, self.name.clone());
+        Ok(mail)
+    }
+
+    pub(super) fn published(&self, subject: String, mail: Mail) -> Mail {
+        let mut mail = self.addressed(Recipient::Mailbox(String::new()), mail);
+        mail.message.envelope.subject = subject;
+        mail
     }
 
     /// Sends or publishes one [`Mail`]. It can have up to 64 MiB, or 1 MiB if it is a publication or has a deduplication key.
@@ -97,8 +128,8 @@ impl Mailbox {
     /// Sends a message from this mailbox's owner to each mailbox that subscribes to the subject.
     ///
     /// Errors: as for [`commit_mail`](Self::commit_mail).
-    pub async fn publish(&self, subject: impl Into<String>, content: impl Into<Bytes>) -> Result<MailReceipt> {
-        self.send_mail(self.publication(subject, content)).await
+    pub async fn publish(&self, subject: impl Into<String>, mail: impl Into<Mail>) -> Result<MailReceipt> {
+        self.send_mail(self.published(subject.into(), mail.into())).await
     }
 
     /// Deletes up to 1,000 claimed messages, all or none.
@@ -109,8 +140,7 @@ impl Mailbox {
     }
 
     /// Deletes up to 1,000 claimed messages, sends, forwards and publishes up to 1,000 messages of up to 1 MiB in the given
-    /// order, and changes records, in one transaction. Without claims it can be part of an
-    /// [interactive transaction](crate::InteractiveTransaction::client).
+    /// order, and changes records, in one transaction. It can be part of a [larger one](crate::OpenTransaction).
     ///
     /// Errors: `InvalidArgument`; `NotFound` of the kind `claim` if one of the claims is lost; `ConditionFailed` if a
     /// precondition does not hold, and then the claims remain; `AlreadyExists` if an id is that of a message between two other

@@ -1,55 +1,68 @@
-//! Claims as many messages as there are free handlers, and starts their handling.
+//! Receives messages for the free handlers through a prefetching [`Consumer`], and starts their jobs.
 //!
-//! Nothing is prefetched, so a message never waits behind a slow handler while another consumer is idle.
+//! A handler that has finished takes the next prefetched message itself. So the dispatcher works once for each batch, not for each
+//! message.
 
-use std::{iter, sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use meshstore_api::{Error, Result};
-use tokio::{sync::Semaphore, task::JoinSet, time::timeout};
-use tracing::instrument::WithSubscriber;
+use tokio::{
+    sync::Semaphore,
+    task::AbortHandle,
+    time::{sleep, timeout},
+};
 
 use super::{
     control::{Activity, is_ownership_lost, is_transient},
-    handling::{Slot, Worker},
+    job::Job,
+    worker::Worker,
 };
-use crate::{Delivery, Mailbox, mailbox::MAX_POLL_WAIT};
+use crate::{
+    Delivery, Mailbox,
+    mailbox::{Consumer, MAX_POLL_WAIT},
+};
 
+/// The most messages in a batch, unless more handlers are free.
+const PREFETCH: u32 = 256;
 /// How often mail for other nodes is forwarded while all handlers are busy. The interval doubles whenever there is
 /// nothing to forward.
 const MIN_TRANSIT_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_TRANSIT_INTERVAL: Duration = Duration::from_secs(1);
+/// After this long with all handlers busy, a runner tells the store that it is still there.
+const ANNOUNCE_AFTER: Duration = Duration::from_millis(400);
 /// How long a stopping run waits for each of its final calls.
 pub(super) const FINAL_CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Dispatcher {
     worker: Arc<Worker>,
-    /// Whether mail for other nodes bypasses the handler.
-    forwards_transit: bool,
-    /// Handlers outlive the presence under which they began.
-    handlers: JoinSet<()>,
-    /// A permit for each free [`Slot`].
+    supervisor: AbortHandle,
+    /// The consumer of the latest presence. Jobs outlive the presence under which they began.
+    consumer: Option<Arc<Consumer>>,
+    /// A permit for each handler that is free.
     slots: Arc<Semaphore>,
     transit_interval: Duration,
 }
 
 impl Dispatcher {
-    pub(super) fn new(worker: Worker, forwards_transit: bool) -> Self {
-        let slots = Arc::new(Semaphore::new(worker.options.concurrency as usize));
+    pub(super) fn new(worker: Worker) -> Self {
+        let worker = Arc::new(worker);
         Self {
-            worker: Arc::new(worker),
-            forwards_transit,
-            handlers: JoinSet::new(),
-            slots,
+            supervisor: tokio::spawn(Arc::clone(&worker).supervise_slow_jobs()).abort_handle(),
+            slots: Arc::new(Semaphore::new(worker.options.concurrency as usize)),
+            worker,
+            consumer: None,
             transit_interval: MIN_TRANSIT_INTERVAL,
         }
     }
 
     /// Consumes a mailbox until its fence or lease has ended, and returns that error. Cancel-safe.
     pub(super) async fn consume(&mut self, mailbox: &Mailbox) -> Error {
+        let consumer = Arc::new(Consumer::for_runner(mailbox.clone(), PREFETCH));
+        self.consumer = Some(Arc::clone(&consumer));
         // At first, and after an error, a call that does not wait confirms at once that the store is reachable.
         let mut wait = Duration::ZERO;
         loop {
-            match self.step(mailbox, wait).await {
+            match self.step(mailbox, &consumer, wait).await {
                 Ok(()) => wait = MAX_POLL_WAIT,
                 Err(error) if is_ownership_lost(&error) => return error,
                 Err(error) => {
@@ -60,32 +73,23 @@ impl Dispatcher {
         }
     }
 
-    async fn step(&mut self, mailbox: &Mailbox, wait: Duration) -> Result<()> {
-        let Self { worker, forwards_transit, handlers, slots, transit_interval } = self;
-        while handlers.try_join_next().is_some() {}
-        let free = u32::try_from(slots.available_permits()).unwrap_or(u32::MAX);
+    async fn step(&mut self, mailbox: &Mailbox, consumer: &Arc<Consumer>, wait: Duration) -> Result<()> {
+        let free = u32::try_from(self.slots.available_permits()).unwrap_or(u32::MAX);
         if free == 0 {
-            if timeout(*transit_interval, slots.acquire()).await.is_err() && *forwards_transit {
-                *transit_interval = match mailbox.route(Vec::new(), true).await? {
-                    true => MIN_TRANSIT_INTERVAL,
-                    false => (*transit_interval * 2).min(MAX_TRANSIT_INTERVAL),
-                };
-                worker.control.succeed(Activity::Receiving);
-            }
-            return Ok(());
+            return self.wait_for_slot(mailbox).await;
         }
-        let deliveries = worker.control.monitor(Activity::Receiving, wait, mailbox.claim(free, wait)).await?;
-        let (transit, local): (Vec<_>, _) =
-            deliveries.into_iter().partition(|next| *forwards_transit && worker.is_transit(next));
-        let permits = iter::from_fn(|| Arc::clone(slots).try_acquire_owned().ok());
-        for (delivery, permit) in local.into_iter().zip(permits) {
-            let slot = Slot { _permit: Arc::new(permit) };
-            handlers.spawn(Arc::clone(worker).handle(delivery, slot).with_current_subscriber());
+        let worker = &self.worker;
+        worker.control.monitor(Activity::Receiving, wait, consumer.fill(free, wait)).await?;
+        let transit = consumer.take_all(|delivery| worker.bypasses_handler(delivery));
+        while let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned()
+            && let Some(delivery) = consumer.try_next()
+        {
+            Job::start(worker, consumer, delivery, slot);
         }
         worker.control.succeed(Activity::Receiving);
         let claims: Vec<_> = transit.iter().map(Delivery::claim).collect();
         while !claims.is_empty()
-            && let Err(error) = mailbox.route(claims.clone(), true).await
+            && let Err(error) = mailbox.forward_transit(claims.clone(), true).await
         {
             // If the disk is full, give up and let the claims expire, so that later messages can be processed in the
             // meantime.
@@ -97,11 +101,49 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// Waits for the handlers of a stopping run.
-    pub(super) async fn finish(mut self) {
+    /// Waits for a while until a handler is free. Meanwhile mail for other nodes must move on, and requests must find the runner.
+    async fn wait_for_slot(&mut self, mailbox: &Mailbox) -> Result<()> {
+        if !self.worker.forwards_transit {
+            return tokio::select! {
+                _ = self.slots.acquire() => Ok(()),
+                Err(error) = announce(mailbox) => Err(error),
+            };
+        }
+        if timeout(self.transit_interval, self.slots.acquire()).await.is_err() {
+            self.transit_interval = match mailbox.forward_transit(Vec::new(), true).await? {
+                true => MIN_TRANSIT_INTERVAL,
+                false => (self.transit_interval * 2).min(MAX_TRANSIT_INTERVAL),
+            };
+            self.worker.control.succeed(Activity::Receiving);
+        }
+        Ok(())
+    }
+
+    /// Releases the prefetched messages of a stopping run, waits for its handlers, and sends their acknowledgements.
+    pub(super) async fn finish(self) {
+        let close = async || {
+            let Some(consumer) = &self.consumer else { return true };
+            timeout(FINAL_CALL_TIMEOUT, consumer.close()).await.is_ok()
+        };
         let limit = self.worker.options.shutdown_timeout.saturating_add(FINAL_CALL_TIMEOUT);
-        if timeout(limit, async { while self.handlers.join_next().await.is_some() {} }).await.is_err() {
+        let (_, finished) = tokio::join!(close(), timeout(limit, self.worker.finish_jobs()));
+        if finished.is_err() || !close().await {
             tracing::warn!("the store does not respond, so the last messages will be delivered again");
         }
+    }
+}
+
+impl Drop for Dispatcher {
+    fn drop(&mut self) {
+        self.supervisor.abort();
+        self.worker.abandon_jobs();
+    }
+}
+
+/// Keeps a call open that receives nothing.
+async fn announce(mailbox: &Mailbox) -> Result<Infallible> {
+    loop {
+        sleep(ANNOUNCE_AFTER).await;
+        mailbox.stand_by().await?;
     }
 }

@@ -6,7 +6,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use meshstore_api::{
     Error, Result,
     error::Cause,
@@ -23,14 +22,15 @@ use super::{
     control::{Activity, Control},
     declarations::{self, Declared, WrittenVersions},
     dispatch::{Dispatcher, FINAL_CALL_TIMEOUT},
-    handling::{Handler, Worker},
+    job::{AsyncHandler, Handler},
     membership::{Joined, Membership},
     replica::Replica,
+    worker::Worker,
 };
 use crate::{
     Delivery, EngineBuilder, Mailbox, Paths,
     coordination::lease,
-    mailbox::{Mail, Recipient, Reply},
+    mailbox::{Mail, MailReceipt, Recipient, Reply},
 };
 
 impl EngineBuilder {
@@ -79,7 +79,7 @@ pub struct EngineRunner(Arc<Shared>);
 /// Whether a run consumes the engine's mailbox.
 enum RunMode {
     /// Keeps the node present, and passes its messages to this handler.
-    Consume(Handler),
+    Consume(Arc<dyn Handler>),
     /// Keeps the node present, and leaves its messages in the mailbox.
     PresenceOnly,
 }
@@ -121,12 +121,12 @@ impl EngineRunner {
     where
         F: Future<Output = Result<(), HandlerError>> + Send + 'static,
     {
-        self.run_with(Handler::new(handler)).await
+        self.run_with(Arc::new(AsyncHandler(handler))).await
     }
 
     /// Like [`run`](Self::run).
     #[doc(hidden)] // For the Python package.
-    pub async fn run_with(&self, handler: Handler) -> Result<StopReason> {
+    pub async fn run_with(&self, handler: Arc<dyn Handler>) -> Result<StopReason> {
         Box::pin(self.0.run(RunMode::Consume(handler))).await
     }
 
@@ -252,38 +252,35 @@ impl EngineRunner {
 
     /// Puts a message directly into the mailbox of a node, or of the nearest instance of a service. Returns its id.
     ///
-    /// Errors: `NotFound` for the service; those of [`mailbox`](Self::mailbox) and of [`Mailbox::send_mail`].
-    pub async fn send(&self, to: impl Into<Recipient>, content: impl Into<Bytes>) -> Result<String> {
-        let mailbox = self.mailbox().await?;
-        let mail = match to.into() {
-            Recipient::Mailbox(to) => mailbox.mail_to(to, content),
-            Recipient::Service(service) => Mail::for_service(mailbox.name(), service, content),
-        };
-        Ok(mailbox.send_mail(mail).await?.id)
+    /// Errors: those of [`mailbox`](Self::mailbox) and of [`Mailbox::send`].
+    pub async fn send(&self, to: impl Into<Recipient>, mail: impl Into<Mail>) -> Result<String> {
+        self.mailbox().await?.send(to, mail).await
     }
 
-    /// Sends a message hop by hop to a node, and lets it wait for a path until `ttl` is over. Returns its id.
+    /// Sends a message hop by hop to a node or a service, and lets it wait for a path until `ttl` is over. Returns its id.
     ///
-    /// Errors: those of [`mailbox`](Self::mailbox) and of [`Mailbox::send_mail`].
-    pub async fn route(&self, destination: &str, content: impl Into<Bytes>, ttl: Option<Duration>) -> Result<String> {
-        if destination.is_empty() {
-            return Err(Error::invalid("destination", "", "must be the name of a node"));
-        }
-        let mailbox = self.mailbox().await?;
-        let mail = mailbox.mail_to(self.name(), content).with_destination(destination);
-        Ok(mailbox.send_mail(ttl.into_iter().fold(mail, Mail::with_ttl)).await?.id)
+    /// Errors: those of [`mailbox`](Self::mailbox) and of [`Mailbox::route`].
+    pub async fn route(
+        &self,
+        destination: impl Into<Recipient>,
+        mail: impl Into<Mail>,
+        ttl: Option<Duration>,
+    ) -> Result<String> {
+        self.mailbox().await?.route(destination, ttl.into_iter().fold(mail.into(), Mail::with_ttl)).await
     }
 
     /// Sends a request directly to a node, or to the nearest instance of a service, and waits for the reply.
     ///
     /// Errors: those of [`mailbox`](Self::mailbox) and of [`Mailbox::request`].
-    pub async fn request(
-        &self,
-        to: impl Into<Recipient>,
-        content: impl Into<Bytes>,
-        timeout: Duration,
-    ) -> Result<Reply> {
-        self.mailbox().await?.request(to, content, timeout).await
+    pub async fn request(&self, to: impl Into<Recipient>, mail: impl Into<Mail>, timeout: Duration) -> Result<Reply> {
+        self.mailbox().await?.request(to, mail, timeout).await
+    }
+
+    /// Sends a message to each mailbox that subscribes to the subject; see [`Engine::publish`](crate::Engine::publish).
+    ///
+    /// Errors: those of [`mailbox`](Self::mailbox) and of [`Mailbox::publish`].
+    pub async fn publish(&self, subject: impl Into<String>, mail: impl Into<Mail>) -> Result<MailReceipt> {
+        self.mailbox().await?.publish(subject, mail).await
     }
 
     /// The paths from this node, which are served locally, and follow every change while the engine is present. Without a cache file,
@@ -350,9 +347,8 @@ impl Shared {
         let membership = Membership::new(control, builder, template);
         let mut dispatcher = match mode {
             RunMode::Consume(handler) => {
-                let node = Some(self.name.clone());
-                let worker = Worker { control: Arc::clone(control), options: options.run.clone(), handler, node };
-                Some(Dispatcher::new(worker, !options.handle_transit))
+                let worker = Worker::new(Arc::clone(control), options.run.clone(), handler);
+                Some(Dispatcher::new(worker.of_node(self.name.clone(), !options.handle_transit)))
             }
             RunMode::PresenceOnly => None,
         };

@@ -9,7 +9,8 @@ use super::{
     HandlerError, RunOptions, RunStatus, StopReason,
     control::{Activity, Control},
     dispatch::Dispatcher,
-    handling::{Handler, Worker},
+    job::{AsyncHandler, Handler},
+    worker::Worker,
 };
 use crate::{Delivery, Mailbox};
 
@@ -33,7 +34,8 @@ pub struct MailboxRunner {
 
 impl MailboxRunner {
     /// Runs until it is [stopped](Self::stop), through any outage. A message is acknowledged when its handler returns
-    /// `Ok`. If the handler fails or panics, the message is retried, and finally becomes a dead letter.
+    /// `Ok`. If the handler fails or panics, the message is retried, and finally becomes a dead letter. If it fails because of a
+    /// conflict, it is repeated at once, which is no new attempt.
     ///
     /// Errors: `InvalidArgument`, `Unauthenticated` or `PermissionDenied` at the start; `Fenced` or `NotFound` if the
     /// mailbox's fencing token is stale or its lease has ended; `Refused` if this runner was started before.
@@ -41,17 +43,15 @@ impl MailboxRunner {
     where
         F: Future<Output = Result<(), HandlerError>> + Send + 'static,
     {
-        Box::pin(self.run_with(Handler::new(handler))).await
+        Box::pin(self.run_with(Arc::new(AsyncHandler(handler)))).await
     }
 
     /// Like [`run`](Self::run), but takes a type-erased handler.
     #[doc(hidden)] // For the Python package.
-    pub async fn run_with(&self, handler: Handler) -> Result<StopReason> {
+    pub async fn run_with(&self, handler: Arc<dyn Handler>) -> Result<StopReason> {
         let Self { control, mailbox, options } = self;
         let _running = control.begin(&[Activity::Receiving])?;
-        let worker = Worker { control: Arc::clone(control), options: options.clone(), handler, node: None };
-        // `false`: every message goes to the handler, and none is forwarded to another node.
-        let mut dispatcher = Dispatcher::new(worker, false);
+        let mut dispatcher = Dispatcher::new(Worker::new(Arc::clone(control), options.clone(), handler));
         tokio::select! {
             biased;
             _ = control.ending() => {}

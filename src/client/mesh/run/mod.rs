@@ -4,8 +4,9 @@
 //!
 //! | Loop | Job |
 //! |---|---|
-//! | `dispatch` | claims messages for the free handlers, and has mail for other nodes routed |
-//! | `handling` | one task for each message: extends its claim, and settles it |
+//! | `dispatch` | receives batches of messages for the free handlers, and has mail for other nodes routed |
+//! | `job` | one message in a handler, which then takes the next of the batch |
+//! | `worker` | a task for each job that is slow or fails: extends its claim, and settles it |
 //! | `membership` | joins, renews, and joins again |
 //! | `declarations` | writes the links, services, state and subscriptions that the program has set |
 //! | `replica` | follows the graph and the services, and keeps the `cache` file |
@@ -17,21 +18,23 @@ mod control;
 mod declarations;
 mod dispatch;
 mod engine;
-mod handling;
+mod job;
 mod mailbox;
 mod membership;
 mod options;
 mod replica;
+mod worker;
 
 pub use meshstore_api::model::service::Service;
 
 pub use self::{
     control::{RunStatus, StopReason},
     engine::{EngineRunner, PresenceLease},
-    handling::{Handler, HandlerError, Slot, Undeliverable},
+    job::{Handler, HandlerError, Job},
     mailbox::MailboxRunner,
     options::{EngineOptions, RunOptions},
     replica::{Instance, Resolved},
+    worker::Undeliverable,
 };
 
 #[expect(clippy::disallowed_methods, reason = "a client has no platform clock, and only reports this time")]

@@ -53,7 +53,7 @@ impl RunOptions {
         Self { concurrency, ..self }
     }
 
-    /// A message becomes a dead letter if the handler fails on this delivery or a later one. Default: 5.
+    /// A message becomes a dead letter if the handler fails on this [attempt](crate::Delivery::attempt) or a later one. Default: 5.
     pub fn max_attempts(self, max_attempts: u32) -> Self {
         Self { max_attempts, ..self }
     }
@@ -99,9 +99,9 @@ impl RunOptions {
         Ok(())
     }
 
-    /// The delay after the handler has failed on this delivery.
-    pub(super) fn delay_after(&self, delivery_count: u32) -> Duration {
-        let doubled = self.retry_delay.saturating_mul(2u32.saturating_pow(delivery_count.saturating_sub(1)));
+    /// The delay after the handler has failed on this attempt.
+    pub(super) fn delay_after(&self, attempt: u32) -> Duration {
+        let doubled = self.retry_delay.saturating_mul(2u32.saturating_pow(attempt.saturating_sub(1)));
         doubled.min(MAX_RETRY_DELAY).max(self.retry_delay)
     }
 }

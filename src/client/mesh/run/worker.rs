@@ -1,6 +1,11 @@
-//! The handling of one message: runs the handler, keeps the claim alive meanwhile, and settles the message by the result.
+//! Supervises the jobs that are slow or need a call: keeps their claims alive, cancels them in time, and settles their messages.
 
-use std::{fmt, future::pending, pin::Pin, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    future::pending,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use meshstore_api::{
     Error, Result, limits,
@@ -10,52 +15,21 @@ use meshstore_api::{
         millis,
     },
 };
-use opentelemetry::trace::FutureExt;
-use tokio::{sync::OwnedSemaphorePermit, task::JoinSet, time::sleep};
+use tokio::{
+    sync::{Notify, OwnedSemaphorePermit, oneshot},
+    task::JoinSet,
+    time::{Instant, sleep},
+};
+use tracing::{Dispatch, instrument::WithSubscriber};
 
 use super::{
-    RunOptions,
+    Handler, RunOptions,
     control::{Control, is_transient},
 };
 use crate::{Delivery, mailbox::Nack};
 
-/// Why a handler has failed. Any error converts into it with `?`, and a string with `into`.
-pub type HandlerError = Box<dyn std::error::Error + Send + Sync>;
-
-type HandlerFuture = Pin<Box<dyn Future<Output = Result<(), HandlerError>> + Send>>;
-
-/// One unit of a runner's concurrency. It is free again when all of its clones are dropped.
-#[derive(Clone, Debug)]
-pub struct Slot {
-    pub(super) _permit: Arc<OwnedSemaphorePermit>,
-}
-
-/// A type-erased handler, so that the loops are compiled only once.
-pub struct Handler(Box<dyn Fn(Delivery, Slot) -> HandlerFuture + Send + Sync>);
-
-impl Handler {
-    pub(super) fn new<F>(handler: impl Fn(Delivery) -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = Result<(), HandlerError>> + Send + 'static,
-    {
-        Self::with_slot(move |delivery, _| handler(delivery))
-    }
-
-    /// Creates a handler whose work continues after its future is dropped, for example on a thread. The handler holds
-    /// the slot until that work ends.
-    pub fn with_slot<F>(handler: impl Fn(Delivery, Slot) -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = Result<(), HandlerError>> + Send + 'static,
-    {
-        Self(Box::new(move |delivery, slot| Box::pin(handler(delivery, slot))))
-    }
-}
-
-impl fmt::Debug for Handler {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Handler").finish_non_exhaustive()
-    }
-}
+/// A job that is still running after at most this long gets a task that supervises it.
+const SUPERVISE_AFTER: Duration = Duration::from_millis(10);
 
 /// The notice that a routed message will not reach its destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,7 +48,7 @@ pub struct Undeliverable {
 }
 
 impl Undeliverable {
-    fn of(delivery: &Delivery) -> Option<Self> {
+    pub(super) fn of(delivery: &Delivery) -> Option<Self> {
         let header = |name| delivery.envelope().headers.get(name).cloned();
         Some(Self {
             reason: header(UNDELIVERABLE_HEADER)?,
@@ -87,32 +61,176 @@ impl Undeliverable {
 }
 
 /// How the handler has ended.
-enum HandlerOutcome {
+pub(super) enum HandlerOutcome {
     Handled,
     Failed(String),
     /// It was cancelled because the run ends.
     Interrupted,
 }
 
+/// A job whose message must be settled by a call. Until then its slot stays taken.
+pub(super) struct Unsettled {
+    pub(super) outcome: HandlerOutcome,
+    pub(super) _slot: OwnedSemaphorePermit,
+}
+
 /// The shared state for handling messages.
 pub(super) struct Worker {
     pub(super) control: Arc<Control>,
     pub(super) options: RunOptions,
-    pub(super) handler: Handler,
+    pub(super) handler: Arc<dyn Handler>,
     /// The name of the node, for an engine.
-    pub(super) node: Option<String>,
+    node: Option<String>,
+    /// Whether mail for other nodes bypasses the handler.
+    pub(super) forwards_transit: bool,
+    /// The subscriber of the run. Jobs may end on threads that have another.
+    log: Dispatch,
+    jobs: Mutex<Jobs>,
+    has_jobs: Notify,
+}
+
+#[derive(Default)]
+struct Jobs {
+    unsupervised: HashMap<u64, RunningJob>,
+    supervised: JoinSet<()>,
+    last_id: u64,
+    /// Whether the supervisor sleeps until the next job begins.
+    is_idle: bool,
+    /// Whether the run is over, so that no job is waited for.
+    is_over: bool,
+}
+
+struct RunningJob {
+    delivery: Delivery,
+    started_at: Instant,
+    ended: oneshot::Receiver<Option<Unsettled>>,
 }
 
 impl Worker {
+    pub(super) fn new(control: Arc<Control>, options: RunOptions, handler: Arc<dyn Handler>) -> Self {
+        let log = tracing::dispatcher::get_default(Dispatch::clone);
+        let jobs = Mutex::default();
+        Self { control, options, handler, node: None, forwards_transit: false, log, jobs, has_jobs: Notify::new() }
+    }
+
+    /// This worker for the engine of a node.
+    pub(super) fn of_node(self, node: String, forwards_transit: bool) -> Self {
+        Self { node: Some(node), forwards_transit, ..self }
+    }
+
     /// Whether a message is for another node.
     pub(super) fn is_transit(&self, delivery: &Delivery) -> bool {
         let destination = delivery.envelope().destination.as_str();
         self.node.as_deref().is_some_and(|node| !["", node, delivery.mailbox().name()].contains(&destination))
     }
 
-    pub(super) async fn handle(self: Arc<Self>, delivery: Delivery, slot: Slot) {
+    pub(super) fn bypasses_handler(&self, delivery: &Delivery) -> bool {
+        self.forwards_transit && self.is_transit(delivery)
+    }
+
+    fn jobs(&self) -> MutexGuard<'_, Jobs> {
+        self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes that a job begins. Returns its id, and the channel on which it reports its end.
+    pub(super) fn register(&self, delivery: Delivery) -> (u64, oneshot::Sender<Option<Unsettled>>) {
+        let (sender, ended) = oneshot::channel();
+        let mut jobs = self.jobs();
+        jobs.last_id += 1;
+        let id = jobs.last_id;
+        if !jobs.is_over {
+            jobs.unsupervised.insert(id, RunningJob { delivery, started_at: Instant::now(), ended });
+        }
+        if std::mem::take(&mut jobs.is_idle) {
+            self.has_jobs.notify_one();
+        }
+        (id, sender)
+    }
+
+    pub(super) fn forget(&self, id: u64) {
+        self.jobs().unsupervised.remove(&id);
+    }
+
+    /// Gives a job its task, unless it has one.
+    pub(super) fn supervise(self: &Arc<Self>, id: u64) {
+        let mut jobs = self.jobs();
+        while jobs.supervised.try_join_next().is_some() {}
+        if let Some(job) = jobs.unsupervised.remove(&id) {
+            jobs.supervised.spawn(Arc::clone(self).attend(id, job).with_subscriber(self.log.clone()));
+        }
+    }
+
+    fn supervise_all(self: &Arc<Self>) {
+        let running: Vec<u64> = self.jobs().unsupervised.keys().copied().collect();
+        running.into_iter().for_each(|id| self.supervise(id));
+    }
+
+    /// Looks for running jobs at intervals, for as long as new ones begin.
+    pub(super) async fn supervise_slow_jobs(self: Arc<Self>) {
+        loop {
+            let last_id = self.jobs().last_id;
+            sleep(SUPERVISE_AFTER).await;
+            self.supervise_all();
+            let is_idle = {
+                let mut jobs = self.jobs();
+                jobs.is_idle = jobs.last_id == last_id;
+                jobs.is_idle
+            };
+            if is_idle {
+                self.has_jobs.notified().await;
+            }
+        }
+    }
+
+    /// Waits until the messages of all jobs are settled.
+    pub(super) async fn finish_jobs(self: &Arc<Self>) {
+        loop {
+            self.supervise_all();
+            let mut supervised = std::mem::take(&mut self.jobs().supervised);
+            if supervised.is_empty() {
+                return;
+            }
+            while supervised.join_next().await.is_some() {}
+        }
+    }
+
+    /// Cancels all jobs, whose claims then expire.
+    pub(super) fn abandon_jobs(&self) {
+        *self.jobs() = Jobs { is_over: true, ..Jobs::default() };
+    }
+
+    async fn attend(self: Arc<Self>, id: u64, RunningJob { delivery, started_at, ended }: RunningJob) {
+        let RunOptions { handler_timeout, shutdown_timeout, .. } = self.options;
+        let shutdown = async {
+            drop(self.control.ending().await);
+            sleep(shutdown_timeout).await;
+        };
+        let cancel = |outcome| {
+            self.handler.cancel(id);
+            (outcome, None)
+        };
         let handling = async {
-            let outcome = self.run_handler(&delivery, slot.clone()).await;
+            let (mut outcome, _slot) = tokio::select! {
+                biased;
+                ended = ended => match ended {
+                    Ok(None) => return,
+                    Ok(Some(Unsettled { outcome, _slot: slot })) => (outcome, Some(slot)),
+                    Err(_) => (HandlerOutcome::Failed("it was abandoned".into()), None),
+                },
+                () = sleep(handler_timeout.saturating_sub(started_at.elapsed())) => {
+                    cancel(HandlerOutcome::Failed(format!("it took longer than {handler_timeout:?}")))
+                }
+                () = shutdown => cancel(HandlerOutcome::Interrupted),
+            };
+            if let HandlerOutcome::Failed(reason) = &mut outcome {
+                tracing::warn!(
+                    id = delivery.message().id,
+                    attempt = delivery.attempt(),
+                    reason,
+                    "a handler has failed"
+                );
+                reason.truncate(reason.floor_char_boundary(limits::ID_BYTES));
+            }
             self.settle(&delivery, &outcome).await;
         };
         tokio::select! {
@@ -120,38 +238,6 @@ impl Worker {
             () = handling => {}
             () = extend_claim_periodically(&delivery) => {}
         }
-    }
-
-    async fn run_handler(self: &Arc<Self>, delivery: &Delivery, slot: Slot) -> HandlerOutcome {
-        let RunOptions { handler_timeout, shutdown_timeout, .. } = self.options;
-        // Running the handler in its own task turns a panic into an error. The task is aborted when the `JoinSet` is
-        // dropped.
-        let mut task = JoinSet::new();
-        task.spawn(Arc::clone(self).call(delivery.clone(), slot).with_context(delivery.trace_context()));
-        let shutdown = async {
-            drop(self.control.ending().await);
-            sleep(shutdown_timeout).await;
-        };
-        let reason = tokio::select! {
-            biased;
-            Some(result) = task.join_next() => match result {
-                Ok(Ok(())) => return HandlerOutcome::Handled,
-                Ok(Err(error)) => error.to_string(),
-                Err(panic) => panic.to_string(),
-            },
-            () = sleep(handler_timeout) => format!("it took longer than {handler_timeout:?}"),
-            () = shutdown => return HandlerOutcome::Interrupted,
-        };
-        tracing::warn!(id = delivery.message().id, attempt = delivery.delivery_count(), reason, "a handler has failed");
-        HandlerOutcome::Failed(truncate_reason(reason))
-    }
-
-    async fn call(self: Arc<Self>, delivery: Delivery, slot: Slot) -> Result<(), HandlerError> {
-        let Some(notice) = Undeliverable::of(&delivery) else {
-            return (self.handler.0)(delivery.with_content().await?, slot).await;
-        };
-        (self.options.on_undeliverable.0)(notice);
-        Ok(())
     }
 
     /// Settles a message according to the handler's outcome. Retries throughout an outage, during which the claim does
@@ -174,18 +260,16 @@ impl Worker {
         let mailbox = delivery.mailbox();
         match outcome {
             HandlerOutcome::Handled if self.is_transit(delivery) => {
-                mailbox.route(vec![delivery.claim()], false).await.map(drop)
+                mailbox.forward_transit(vec![delivery.claim()], false).await.map(drop)
             }
-            HandlerOutcome::Handled if delivery.is_request() => delivery.reply("").await.map(drop),
-            HandlerOutcome::Handled => delivery.ack().await.map(drop),
+            HandlerOutcome::Handled => delivery.reply("").await.map(drop),
             // The sender of the request is waiting, and decides whether to try again.
             HandlerOutcome::Failed(reason) if delivery.is_request() => {
                 delivery.commit_mail(vec![delivery.reply_mail("")?.with_header(ERROR_HEADER, reason)]).await.map(drop)
             }
             HandlerOutcome::Failed(reason) => {
-                let dead_letter = delivery.delivery_count() >= self.options.max_attempts;
-                let delay =
-                    if dead_letter { Duration::ZERO } else { self.options.delay_after(delivery.delivery_count()) };
+                let dead_letter = delivery.attempt() >= self.options.max_attempts;
+                let delay = if dead_letter { Duration::ZERO } else { self.options.delay_after(delivery.attempt()) };
                 let nack = Nack { delay_ms: millis(delay), dead_letter, reason: reason.clone() };
                 mailbox.nack([delivery.claim()], nack).await.map(drop)
             }
@@ -209,13 +293,4 @@ async fn extend_claim_periodically(delivery: &Delivery) {
         }
     }
     pending().await
-}
-
-/// Cuts a reason to the length that the store accepts.
-fn truncate_reason(reason: String) -> String {
-    reason
-        .char_indices()
-        .take_while(|(at, character)| at + character.len_utf8() <= limits::ID_BYTES)
-        .map(|(_, character)| character)
-        .collect()
 }

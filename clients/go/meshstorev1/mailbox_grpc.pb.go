@@ -31,7 +31,8 @@ type MailboxClient interface {
 	// Extends claims to `claim_ms` from now. Their tokens do not change. NOT_FOUND as for Ack.
 	Extend(ctx context.Context, in *ExtendRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Acknowledges, sends, forwards, publishes and changes records in one transaction. It combines Send, Ack and `Mesh.Transact`,
-	// with the same errors. Within an interactive transaction, it cannot acknowledge claims.
+	// with the same errors. It can be part of an interactive transaction, which a lost claim then aborts. Claims are looked up in
+	// the newest state, whatever revision the transaction reads.
 	Commit(ctx context.Context, in *CommitMailRequest, opts ...grpc.CallOption) (*CommitMailResponse, error)
 	// Acknowledges messages and receives the next ones, in one round trip. The acknowledgements take effect before the call waits.
 	Consume(ctx context.Context, in *ConsumeRequest, opts ...grpc.CallOption) (*ConsumeResponse, error)
@@ -322,7 +323,8 @@ type MailboxServer interface {
 	// Extends claims to `claim_ms` from now. Their tokens do not change. NOT_FOUND as for Ack.
 	Extend(context.Context, *ExtendRequest) (*WriteResponse, error)
 	// Acknowledges, sends, forwards, publishes and changes records in one transaction. It combines Send, Ack and `Mesh.Transact`,
-	// with the same errors. Within an interactive transaction, it cannot acknowledge claims.
+	// with the same errors. It can be part of an interactive transaction, which a lost claim then aborts. Claims are looked up in
+	// the newest state, whatever revision the transaction reads.
 	Commit(context.Context, *CommitMailRequest) (*CommitMailResponse, error)
 	// Acknowledges messages and receives the next ones, in one round trip. The acknowledgements take effect before the call waits.
 	Consume(context.Context, *ConsumeRequest) (*ConsumeResponse, error)

@@ -92,7 +92,8 @@ type StorageClient interface {
 	//
 	//   - Storage: all calls, except DeleteNamespace, SwapNamespaces, Clear, ClearAll, GetStatus, and those for indexes and for
 	//     transactions
-	//   - Mesh: the calls that write, read, delete and list messages, state, node states, routes and configuration
+	//   - Mesh: the calls that write, read, delete and list messages, state, node states, routes and configuration, and Transact
+	//   - Mailbox: Commit
 	//   - Broker: the calls that insert, read, change and delete documents
 	//   - Topology: the calls that read and change meshes, and ReportApplied, but not Confirm, Rollback, History, Diff and the other
 	//     calls for applied revisions and identities
@@ -493,7 +494,8 @@ type StorageServer interface {
 	//
 	//   - Storage: all calls, except DeleteNamespace, SwapNamespaces, Clear, ClearAll, GetStatus, and those for indexes and for
 	//     transactions
-	//   - Mesh: the calls that write, read, delete and list messages, state, node states, routes and configuration
+	//   - Mesh: the calls that write, read, delete and list messages, state, node states, routes and configuration, and Transact
+	//   - Mailbox: Commit
 	//   - Broker: the calls that insert, read, change and delete documents
 	//   - Topology: the calls that read and change meshes, and ReportApplied, but not Confirm, Rollback, History, Diff and the other
 	//     calls for applied revisions and identities

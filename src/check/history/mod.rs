@@ -12,7 +12,8 @@
 //! (index queries compared with full scans), `watch` (events of watchers), `lease` (leases and their keys), `lock`
 //! (fencing tokens), `jobs` (a queue with unique numbers), `constraints` (references between documents), `past`
 //! (historical reads), `presence` (processes that replace each other), `topics` (publications and ordering keys),
-//! `meshes` (the fate of mail while meshes change). A checker that gives up returns [`Verdict::Unknown`], which counts as a failure.
+//! `meshes` (the fate of mail while meshes change), `orders` (transactions that acknowledge). A checker that gives up
+//! returns [`Verdict::Unknown`], which counts as a failure.
 
 pub mod append;
 pub mod bank;
@@ -28,6 +29,7 @@ pub mod lock;
 pub mod mailbox;
 pub mod meshes;
 pub mod messages;
+pub mod orders;
 pub mod past;
 pub mod presence;
 pub mod query;

@@ -30,6 +30,7 @@ mod mailboxes;
 mod meshes;
 mod messages;
 mod numbers;
+mod orders;
 mod presence;
 mod queries;
 mod recording;

@@ -19,6 +19,7 @@ mod lock;
 mod mailbox;
 mod meshes;
 mod messages;
+mod orders;
 mod past;
 mod presence;
 mod query;
@@ -232,6 +233,7 @@ pub fn all() -> Vec<Arc<dyn Workload>> {
         Arc::<topics::Topics>::default(),
         Arc::new(append::Append::new(append::Kind::Indexed)),
         Arc::<meshes::Meshes>::default(),
+        Arc::<orders::Orders>::default(),
     ]
 }
 

@@ -245,33 +245,30 @@ impl Table<'_> {
     }
 
     async fn queue(&mut self) -> Result<()> {
-        for batch in [1, 100] {
-            let seconds = Duration::from_secs(self.plan.seconds);
-            let load = queue::Load {
-                pattern: Pattern::Batches,
-                producers: CLIENTS,
-                consumers: CONSUMERS,
-                batch,
-                value_bytes: VALUE_BYTES,
-                seconds,
-            };
-            let mut all = [Kind::Stream, Kind::JetStream, Kind::Postgres].map(|kind| (kind, Vec::new()));
-            for _ in 0..self.plan.rounds {
-                for (kind, rates) in &mut all {
-                    let rate = queue::rate(self.shared, *kind, &load).await.with_context(|| format!("{kind}"))?;
-                    eprintln!("  {kind}: {rate:.0?}");
-                    rates.push(rate);
-                }
+        let seconds = Duration::from_secs(self.plan.seconds);
+        let load = queue::Load {
+            pattern: Pattern::Queue,
+            producers: CLIENTS,
+            consumers: CONSUMERS,
+            batch: queue::PREFETCH,
+            value_bytes: VALUE_BYTES,
+            seconds,
+        };
+        let mut all = [Kind::Stream, Kind::JetStream, Kind::Postgres].map(|kind| (kind, Vec::new()));
+        for _ in 0..self.plan.rounds {
+            for (kind, rates) in &mut all {
+                let rate = queue::rate(self.shared, *kind, &load).await.with_context(|| format!("{kind}"))?;
+                eprintln!("  {kind}: {rate:.0?}");
+                rates.push(rate);
             }
-            let [(_, ours), mut peers @ ..] = all;
-            peers.sort_by(|(_, a), (_, b)| per_second(a).median.total_cmp(&per_second(b).median));
-            let [(worse_kind, worse), (better_kind, better)] = peers;
-            let case = format!("{CLIENTS} senders, received up to {batch} at once");
-            let mut line = Line::of_rates(case, &ours, better_kind, &better);
-            line.notes += &format!("; {worse_kind} {}", per_second(&worse).text);
-            self.line(line)?;
         }
-        Ok(())
+        let [(_, ours), mut peers @ ..] = all;
+        peers.sort_by(|(_, a), (_, b)| per_second(a).median.total_cmp(&per_second(b).median));
+        let [(worse_kind, worse), (better_kind, better)] = peers;
+        let case = format!("{CLIENTS} senders, {CONSUMERS} runners");
+        let mut line = Line::of_rates(case, &ours, better_kind, &better);
+        line.notes += &format!("; {worse_kind} {}", per_second(&worse).text);
+        self.line(line)
     }
 
     async fn scan(&mut self) -> Result<()> {

@@ -17,6 +17,8 @@ use crate::{
 const RECORDS: u64 = 30_000;
 const VALUE_BYTES: usize = 256;
 const CLIENTS: u32 = 64;
+/// How many messages are received one by one, and how many are acknowledged in transactions.
+const MESSAGES: u32 = 500;
 /// How long each load runs.
 const DURATION: Duration = Duration::from_secs(1);
 /// Short, so that the profile covers flushes and compactions.
@@ -67,10 +69,25 @@ fn concurrency(op: Op) -> u32 {
 }
 
 async fn deliver_messages(system: &System) -> Result<()> {
-    for pattern in [Pattern::Batches, Pattern::Prefetch, Pattern::FanOut] {
+    // These two come first, since the loads below leave messages behind.
+    let producer = system.producer(0).await?;
+    let mut consumer = system.consumer(1).await?;
+    for number in 0..MESSAGES {
+        tokio::try_join!(producer.send(load::value(number.into(), VALUE_BYTES)), consumer.receive())?;
+        consumer.ack().await?;
+    }
+    system.fill_queue(MESSAGES.into(), VALUE_BYTES).await?;
+    queue::Billing { orders: MESSAGES, workers: 8, value_bytes: VALUE_BYTES }.run(system).await?;
+    for pattern in [Pattern::Queue, Pattern::FanOut] {
         let seconds = 2 * DURATION;
-        let load =
-            queue::Load { pattern, producers: CLIENTS, consumers: 8, batch: 100, value_bytes: VALUE_BYTES, seconds };
+        let load = queue::Load {
+            pattern,
+            producers: CLIENTS,
+            consumers: 8,
+            batch: queue::PREFETCH,
+            value_bytes: VALUE_BYTES,
+            seconds,
+        };
         queue::Clients::connect(system, &load).await?.run(&load).await?;
     }
     Ok(())

@@ -4,6 +4,7 @@
 //! machine drifts.
 
 mod backlog;
+mod billing;
 mod latency;
 mod throughput;
 
@@ -12,12 +13,15 @@ use std::{collections::BTreeMap, fmt, fs, time::Duration};
 use anyhow::{Context, Result, bail};
 use clap::{ValueEnum, value_parser};
 
-pub use self::throughput::{Clients, Load, Pattern, rate};
+pub use self::{
+    billing::Billing,
+    throughput::{Clients, Load, PREFETCH, Pattern, rate},
+};
 use crate::{
     Shared,
     load::Rate,
     report::{self, Figure},
-    systems::Kind,
+    systems::{Kind, Setup},
 };
 
 /// The systems that meshstore's rate is divided by.
@@ -35,18 +39,21 @@ pub struct Queue {
     /// Number of producers, each with one message in flight
     #[arg(long, default_value_t = 64, value_parser = value_parser!(u32).range(1..))]
     producers: u32,
-    /// Number of consumers of a queue
+    /// Number of runners or workers of a queue
     #[arg(long, default_value_t = 8, value_parser = value_parser!(u32).range(1..))]
     consumers: u32,
     /// Number of subscribers in the row `fan-out`
     #[arg(long, default_value_t = 100, value_parser = value_parser!(u32).range(1..=10_000))]
     subscribers: u32,
-    /// Most messages that a consumer or subscriber takes or prefetches at once
-    #[arg(long, default_value_t = 100, value_parser = value_parser!(u32).range(1..=1_000))]
+    /// Most messages that a consumer of NATS or PostgreSQL prefetches; a runner of meshstore has its default options
+    #[arg(long, default_value_t = PREFETCH, value_parser = value_parser!(u32).range(1..=1_000))]
     batch: u32,
     /// Number of delayed or blocked messages in the row `backlog`
     #[arg(long, default_value_t = 100_000, value_parser = value_parser!(u64).range(1..))]
     backlog: u64,
+    /// Number of messages in the row `ack-and-insert`
+    #[arg(long, default_value_t = 20_000, value_parser = value_parser!(u32).range(1..))]
+    orders: u32,
     /// Size of a message, in bytes
     #[arg(long, default_value_t = 256)]
     value_bytes: usize,
@@ -60,14 +67,14 @@ pub struct Queue {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Row {
-    /// Messages per second, received and acknowledged in batches
-    Batches,
-    /// Messages per second with a handler that takes one at a time, and a client that prefetches
-    Prefetch,
-    /// The same without prefetching
-    NoPrefetch,
+    /// Deliveries per second to runners that share a queue
+    Runners,
     /// Deliveries per second to durable subscribers; not PostgreSQL
     FanOut,
+    /// The latency of a request to a runner, and of a put; only meshstore (`stream`)
+    Request,
+    /// Transactions per second that acknowledge a message of a backlog and insert a document; not JetStream
+    AckAndInsert,
     /// The latency of a message behind delayed or blocked ones; only meshstore (`stream`)
     Backlog,
     /// The latency of a message in an idle system
@@ -77,9 +84,10 @@ enum Row {
 impl Row {
     fn measures(self, kind: Kind) -> bool {
         match self {
-            Self::Batches | Self::Prefetch | Self::NoPrefetch | Self::Latency => true,
+            Self::Runners | Self::Latency => true,
             Self::FanOut => !matches!(kind, Kind::Postgres | Kind::IndexedPostgres),
-            Self::Backlog => kind == Kind::Stream,
+            Self::AckAndInsert => kind != Kind::JetStream,
+            Self::Request | Self::Backlog => kind == Kind::Stream,
         }
     }
 }
@@ -104,6 +112,11 @@ impl Queue {
 
     fn kinds(&self, row: Row) -> Vec<Kind> {
         self.systems.iter().copied().filter(|kind| row.measures(*kind)).collect()
+    }
+
+    /// The selected systems that meshstore is compared with.
+    fn peers(&self) -> impl Iterator<Item = &Kind> {
+        self.systems.iter().filter(|kind| PEERS.contains(kind))
     }
 
     fn load(&self, pattern: Pattern) -> Load {
@@ -149,6 +162,7 @@ struct Results<'a> {
     plan: &'a Queue,
     rates: Table,
     server_cpu: Table,
+    requests: Table,
     backlogs: Table,
     latencies: Table,
 }
@@ -156,12 +170,14 @@ struct Results<'a> {
 impl<'a> Results<'a> {
     fn new(shared: &'a Shared, plan: &'a Queue) -> Self {
         let systems: Vec<&str> = plan.systems.iter().map(|kind| kind.name()).collect();
-        let with_ratio = [systems.as_slice(), &["meshstore / best peer"]].concat();
+        let ratios: Vec<String> = plan.peers().map(|peer| format!("meshstore / {peer}")).collect();
+        let with_ratio: Vec<&str> = systems.iter().copied().chain(ratios.iter().map(String::as_str)).collect();
         Self {
             shared,
             plan,
             rates: Table::new("Acknowledged deliveries per second", &with_ratio),
             server_cpu: Table::new("CPU time of all nodes per delivery", &systems),
+            requests: Table::new("meshstore, median latency", &["request", "put", "request / put"]),
             backlogs: Table::new("meshstore, from send to delivery", &["median", "maximum", "median / empty mailbox"]),
             latencies: Table::new("Median latency when idle", &systems),
         }
@@ -170,10 +186,10 @@ impl<'a> Results<'a> {
     async fn measure(&mut self, row: Row) -> Result<()> {
         let plan = self.plan;
         match row {
-            Row::Batches => self.rates(row, &plan.load(Pattern::Batches)).await,
-            Row::Prefetch => self.rates(row, &plan.load(Pattern::Prefetch)).await,
-            Row::NoPrefetch => self.rates(row, &Load { batch: 1, ..plan.load(Pattern::Batches) }).await,
+            Row::Runners => self.rates(row, &plan.load(Pattern::Queue)).await,
             Row::FanOut => self.rates(row, &plan.load(Pattern::FanOut)).await,
+            Row::Request => self.requests().await,
+            Row::AckAndInsert => self.billing().await,
             Row::Backlog => self.backlogs().await,
             Row::Latency => self.latencies().await,
         }
@@ -181,14 +197,36 @@ impl<'a> Results<'a> {
 
     async fn rates(&mut self, row: Row, load: &Load) -> Result<()> {
         let rounds = self.rounds(row, async |kind| rate(self.shared, kind, load).await).await?;
-        let per_second = figures(&rounds, 0, "", |rate: &Rate| Some(rate.per_second));
-        let best_peer = PEERS.iter().filter_map(|kind| per_second.get(kind)).map(|peer| peer.median).reduce(f64::max);
-        let ratio = per_second.get(&Kind::Stream).zip(best_peer).map(|(ours, peer)| ours.median / peer);
+        self.push_rates(&describe(load), &rounds);
+        Ok(())
+    }
+
+    async fn billing(&mut self) -> Result<()> {
+        let Queue { orders, consumers: workers, value_bytes, seconds, .. } = *self.plan;
+        let billing = Billing { orders, workers, value_bytes };
+        let setup = Setup::for_window(Duration::from_secs(seconds));
+        let rounds = self.rounds(Row::AckAndInsert, async |kind| billing.rate(self.shared, kind, setup).await).await?;
+        self.push_rates(&format!("acknowledge and insert, {workers} workers, backlog of {orders}"), &rounds);
+        Ok(())
+    }
+
+    fn push_rates(&mut self, case: &str, rounds: &BTreeMap<Kind, Vec<Rate>>) {
+        let per_second = figures(rounds, 0, "", |rate| Some(rate.per_second));
+        let ratio = |peer| Some(format!("{:.2}", per_second.get(&Kind::Stream)?.median / per_second.get(peer)?.median));
         let mut cells = self.cells(&per_second);
-        cells.push(ratio.map(|ratio| format!("{ratio:.2}")).unwrap_or_default());
-        self.rates.push(&describe(load), &cells);
-        let server_cpu = self.cells(&figures(&rounds, 0, "µs", |rate| Some(rate.server_cpu_us)));
-        self.server_cpu.push(&describe(load), &server_cpu);
+        cells.extend(self.plan.peers().map(|peer| ratio(peer).unwrap_or_default()));
+        self.rates.push(case, &cells);
+        let server_cpu = self.cells(&figures(rounds, 0, "µs", |rate| Some(rate.server_cpu_us)));
+        self.server_cpu.push(case, &server_cpu);
+    }
+
+    async fn requests(&mut self) -> Result<()> {
+        let measure = async |_| latency::measure_requests(self.shared, self.plan.value_bytes).await;
+        let rounds: Vec<_> = self.rounds(Row::Request, measure).await?.into_values().flatten().collect();
+        let request = Figure::of(rounds.iter().map(|round| round.request_ms), 2, "ms");
+        let put = Figure::of(rounds.iter().map(|round| round.put_ms), 2, "ms");
+        let ratio = format!("{:.2}", request.median / put.median);
+        self.requests.push("a runner that replies with the request's content", &[request.text, put.text, ratio]);
         Ok(())
     }
 
@@ -241,10 +279,12 @@ impl<'a> Results<'a> {
 
     fn markdown(&self, environment: &str) -> String {
         let Queue { producers, value_bytes, rounds, .. } = self.plan;
-        let tables = [&self.rates, &self.server_cpu, &self.backlogs, &self.latencies].map(Table::markdown).concat();
+        let tables = [&self.rates, &self.server_cpu, &self.requests, &self.backlogs, &self.latencies]
+            .map(Table::markdown)
+            .concat();
         format!(
             "# Mailboxes\n\n`{}`\n\n{environment}\n\nThree nodes of each system, which sync every write. {producers} producers, \
-             messages of {value_bytes} bytes. A delivery counts once the system has confirmed its acknowledgement. Medians of \
+             messages of {value_bytes} bytes. meshstore's consumers are runners with default options. Medians of \
              {rounds} rounds; in brackets the minimum and the maximum.\n\n{}\n{tables}",
             report::command(),
             report::METHOD,
@@ -255,10 +295,8 @@ impl<'a> Results<'a> {
 fn describe(load: &Load) -> String {
     let Load { pattern, consumers, batch, .. } = load;
     match pattern {
-        Pattern::Batches if *batch == 1 => format!("{consumers} consumers, one message at a time, no prefetch"),
-        Pattern::Batches => format!("{consumers} consumers, batches of up to {batch}"),
-        Pattern::Prefetch => format!("{consumers} consumers, one message at a time, prefetch of up to {batch}"),
-        Pattern::FanOut => format!("{consumers} durable subscribers, prefetch of up to {batch}"),
+        Pattern::Queue => format!("{consumers} runners; peers prefetch up to {batch}"),
+        Pattern::FanOut => format!("{consumers} durable subscribers; peers prefetch up to {batch}"),
     }
 }
 

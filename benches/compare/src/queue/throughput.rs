@@ -1,8 +1,10 @@
 //! The rate of a work queue or a topic: producers send, workers receive and acknowledge, and every step is durable on two of three
 //! nodes.
 //!
-//! A message counts once the system has confirmed its acknowledgement. Producers wait while the backlog is long, so
-//! that they cannot starve the workers of CPU.
+//! In the other systems a message counts once its acknowledgement is confirmed. A runner of meshstore does not report that, so there
+//! it counts when it is handled. The acknowledgements of a batch commit before the next is delivered, so the rate is the same.
+//!
+//! Producers wait while the backlog is long, so that they cannot starve the workers of CPU.
 
 use std::{
     ops::Range,
@@ -29,12 +31,15 @@ const BACKLOG: usize = 4_000;
 /// How many subscribers are created at once. In JetStream each waits for an election.
 const CONCURRENT_SUBSCRIBES: usize = 20;
 
+/// The most messages that a runner prefetches, and so the default for the other systems.
+pub const PREFETCH: u32 = 256;
+
 /// One measurement of the rate.
 pub struct Load {
     pub pattern: Pattern,
     pub producers: u32,
     pub consumers: u32,
-    /// Maximum number of messages that a consumer receives or prefetches at once.
+    /// Maximum number of messages that a consumer of another system prefetches. A runner decides that itself.
     pub batch: u32,
     pub value_bytes: usize,
     pub seconds: Duration,
@@ -43,10 +48,8 @@ pub struct Load {
 /// How messages are consumed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Pattern {
-    /// The consumers share a queue. Each receives a batch, and acknowledges it as a whole.
-    Batches,
     /// The consumers share a queue. Each prefetches messages for a handler that takes one at a time.
-    Prefetch,
+    Queue,
     /// Each consumer is a durable subscriber that gets every message, and prefetches.
     FanOut,
 }
@@ -85,7 +88,7 @@ pub struct Clients {
 impl Clients {
     pub async fn connect(system: &System, load: &Load) -> Result<Self> {
         match load.pattern {
-            Pattern::Batches | Pattern::Prefetch => Self::of_queue(system, load).await,
+            Pattern::Queue => Self::of_queue(system, load).await,
             Pattern::FanOut => Self::of_topic(system, load).await,
         }
     }
@@ -93,11 +96,7 @@ impl Clients {
     async fn of_queue(system: &System, load: &Load) -> Result<Self> {
         let mut workers = Vec::new();
         for number in 0..load.consumers {
-            workers.push(if load.pattern == Pattern::Prefetch {
-                system.prefetching_worker(number, load.batch).await?
-            } else {
-                system.batch_worker(number, load.batch).await?
-            });
+            workers.push(system.worker(number, load.batch).await?);
         }
         let mut producers = Vec::new();
         for number in 0..load.producers {

@@ -4,11 +4,14 @@ use std::{
     collections::VecDeque,
     fs,
     io::{Cursor, Write},
-    mem,
     ops::Range,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     process::Command,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -16,12 +19,17 @@ use anyhow::{Context, Result, bail, ensure};
 use async_trait::async_trait;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use futures_util::{TryStreamExt, future::try_join_all, stream};
+use futures_util::{
+    TryStreamExt,
+    future::{BoxFuture, try_join_all},
+    stream,
+};
 use meshstore::{
     Client as Store,
     client::{
         Declaration, Delivery, Documents, Filter, IndexSpec, Operator, Set, SortField, Tls, Transacted, Value,
-        mailbox::{self, Mailbox},
+        mailbox::{Mail, Mailbox},
+        run::{HandlerError, RunOptions, StopReason},
     },
     contract::{
         Remote,
@@ -37,8 +45,9 @@ use meshstore_api::{
     },
 };
 use serde_json::json;
+use tokio::sync::Notify;
 
-use super::{CONNECTIONS, Client, Consumer, Events, Kind, Producer, Topic, Worker, found, handle};
+use super::{CONNECTIONS, Client, Consumer, Events, Kind, Producer, Topic, Worker, found, handle, invoice};
 use crate::{
     callgrind,
     certificates::{Certificates, ClientFiles},
@@ -189,12 +198,27 @@ impl Meshstore {
         self.connection(number).map(Session)
     }
 
-    pub fn consumer(&self, number: u32, batch: u32) -> Result<MailboxConsumer> {
-        Ok(MailboxConsumer { mailbox: self.connection(number)?.mailbox(MAILBOX), batch, received: Vec::new() })
+    pub fn consumer(&self, number: u32) -> Result<MailboxConsumer> {
+        Ok(MailboxConsumer { mailbox: self.connection(number)?.mailbox(MAILBOX), received: None })
     }
 
-    pub fn prefetcher(&self, number: u32, prefetch: u32) -> Result<Prefetcher> {
-        Prefetcher::new(&self.connection(number)?.mailbox(MAILBOX), prefetch)
+    pub fn runner(&self, number: u32) -> Result<Runner> {
+        Runner::new(&self.connection(number)?.mailbox(MAILBOX), consume)
+    }
+
+    pub fn billing_runner(&self, number: u32) -> Result<Runner> {
+        Runner::new(&self.connection(number)?.mailbox(MAILBOX), bill)
+    }
+
+    pub async fn fill_queue(&self, count: u64, value_bytes: usize) -> Result<()> {
+        let client = self.connection(0)?.with_deadline(PATIENCE);
+        invoices(&client).declare(Declaration::new()).await?;
+        for numbers in parts(count, value_bytes) {
+            let mail: Vec<Mail> =
+                numbers.map(|number| Mail::new(SENDER, MAILBOX, value(number, value_bytes))).collect();
+            client.mailboxes().commit_mail(mail).await?;
+        }
+        Ok(())
     }
 
     pub fn subject(&self) -> Subject<'_> {
@@ -317,6 +341,10 @@ pub fn collection(client: &Store) -> Documents {
     client.broker("bench").collection("documents")
 }
 
+fn invoices(client: &Store) -> Documents {
+    client.broker("bench").collection("invoices")
+}
+
 pub struct Session(Store);
 
 #[async_trait]
@@ -406,61 +434,76 @@ impl Producer for Session {
 
 pub struct MailboxConsumer {
     mailbox: Mailbox,
-    batch: u32,
-    received: Vec<Delivery>,
+    received: Option<Delivery>,
 }
 
 #[async_trait]
 impl Consumer for MailboxConsumer {
-    async fn receive(&mut self) -> Result<Vec<Bytes>> {
-        self.received = self.mailbox.receive(self.batch, Duration::MAX).await?;
-        Ok(self.received.iter().map(|delivery| delivery.message().content.clone()).collect())
-    }
-
-    async fn ack(&mut self) -> Result<()> {
-        self.mailbox.ack(self.received.iter().map(Delivery::claim)).await?;
+    async fn receive(&mut self) -> Result<()> {
+        self.received = Some(self.mailbox.next().await?);
         Ok(())
     }
 
-    async fn ack_and_receive(&mut self) -> Result<Vec<Bytes>> {
-        let mailbox = self.mailbox.clone();
-        let claims: Vec<_> = self.received.iter().map(Delivery::claim).collect();
-        let ack = async { Ok(mailbox.ack(claims).await?) };
-        Ok(tokio::try_join!(ack, self.receive())?.1)
+    async fn ack(&mut self) -> Result<()> {
+        self.received.take().context("no message was received")?.ack().await?;
+        Ok(())
     }
 }
 
-pub struct Prefetcher {
-    consumer: mailbox::Consumer,
-    /// Number of acknowledgements that are deferred until the next request.
-    deferred: usize,
+async fn consume(delivery: Delivery) -> Result<(), HandlerError> {
+    handle(&delivery.message().content);
+    Ok(())
 }
 
-impl Prefetcher {
-    fn new(mailbox: &Mailbox, prefetch: u32) -> Result<Self> {
-        Ok(Self { consumer: mailbox.consumer(prefetch)?, deferred: 0 })
-    }
+async fn bill(delivery: Delivery) -> Result<(), HandlerError> {
+    let document = invoice(&delivery.message().content);
+    delivery.transaction(async move |transaction| invoices(transaction).insert(&document).await).await?;
+    Ok(())
+}
 
-    fn process(&mut self, delivery: &Delivery) {
-        handle(&delivery.message().content);
-        self.consumer.ack(delivery.claim());
-        self.deferred += 1;
+/// A runner with default options. It runs while [`work`](Worker::work) is awaited.
+pub struct Runner {
+    run: BoxFuture<'static, meshstore::Result<StopReason>>,
+    progress: Arc<Progress>,
+}
+
+/// What the handler has done since [`work`](Worker::work) last returned.
+#[derive(Default)]
+struct Progress {
+    handled: AtomicUsize,
+    has_handled: Notify,
+}
+
+impl Runner {
+    fn new<F>(mailbox: &Mailbox, handler: fn(Delivery) -> F) -> Result<Self>
+    where
+        F: Future<Output = Result<(), HandlerError>> + Send + 'static,
+    {
+        let runner = mailbox.runner(RunOptions::default())?;
+        let progress = Arc::new(Progress::default());
+        let shared = Arc::clone(&progress);
+        let counting = move |delivery| {
+            let progress = Arc::clone(&shared);
+            async move {
+                handler(delivery).await?;
+                if progress.handled.fetch_add(1, Relaxed) == 0 {
+                    progress.has_handled.notify_one();
+                }
+                Ok(())
+            }
+        };
+        Ok(Self { run: Box::pin(async move { runner.run(counting).await }), progress })
     }
 }
 
 #[async_trait]
-impl Worker for Prefetcher {
-    /// A user would only call `next`. Draining with `try_next` first reveals which call sends the request, and thus
-    /// confirms the acknowledgements.
+impl Worker for Runner {
     async fn work(&mut self) -> Result<usize> {
-        while let Some(delivery) = self.consumer.try_next() {
-            self.process(&delivery);
+        tokio::select! {
+            biased;
+            ended = &mut self.run => bail!("a runner has ended: {:?}", ended?),
+            () = self.progress.has_handled.notified() => Ok(self.progress.handled.swap(0, Relaxed)),
         }
-        let delivery = self.consumer.next().await?.context("the consumer is closed")?;
-        ensure!(self.consumer.lost() == 0, "acknowledgements came after their claims were lost");
-        let confirmed = mem::take(&mut self.deferred);
-        self.process(&delivery);
-        Ok(confirmed)
     }
 }
 
@@ -473,10 +516,10 @@ impl Topic for Subject<'_> {
         Ok(Box::new(Publisher(self.0.connection(number)?.mailbox(SENDER))))
     }
 
-    async fn subscribe(&self, number: u32, prefetch: u32) -> Result<Box<dyn Worker>> {
+    async fn subscribe(&self, number: u32, _prefetch: u32) -> Result<Box<dyn Worker>> {
         let mailbox = self.0.connection(number)?.mailbox(format!("subscriber-{number}"));
         mailbox.subscribe(SUBJECT).await?;
-        Ok(Box::new(Prefetcher::new(&mailbox, prefetch)?))
+        Ok(Box::new(Runner::new(&mailbox, consume)?))
     }
 }
 

@@ -8,7 +8,6 @@ mod postgres;
 use std::{
     fmt,
     hint::black_box,
-    mem,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -149,27 +148,20 @@ pub trait Producer: Send + Sync {
     async fn send(&self, content: Bytes) -> Result<()>;
 }
 
-/// Receives messages from a work queue.
+/// Receives single messages from a work queue.
 #[async_trait]
 pub trait Consumer: Send {
-    /// Waits for messages that no other consumer receives, up to the consumer's batch size.
-    async fn receive(&mut self) -> Result<Vec<Bytes>>;
+    /// Waits for a message that no other consumer receives.
+    async fn receive(&mut self) -> Result<()>;
 
-    /// Acknowledges the last received batch, and waits for the system's confirmation.
+    /// Acknowledges that message, and waits for the system's confirmation.
     async fn ack(&mut self) -> Result<()>;
-
-    /// Acknowledges the last batch and receives the next. An implementation should request the next batch without
-    /// waiting for the confirmation, unless its client library already does so.
-    async fn ack_and_receive(&mut self) -> Result<Vec<Bytes>> {
-        self.ack().await?;
-        self.receive().await
-    }
 }
 
 /// Passes messages to the [handler](handle), and acknowledges them.
 #[async_trait]
 pub trait Worker: Send {
-    /// Works for a while. Returns how many more acknowledgements the system has confirmed.
+    /// Works for a while. Returns how many more messages are done.
     async fn work(&mut self) -> Result<usize>;
 }
 
@@ -178,21 +170,9 @@ fn handle(content: &Bytes) {
     black_box(content);
 }
 
-/// Acknowledges each batch of a consumer as a whole.
-struct BatchWorker {
-    consumer: Box<dyn Consumer>,
-    /// The size of the batch that is handled and not yet acknowledged.
-    held: usize,
-}
-
-#[async_trait]
-impl Worker for BatchWorker {
-    async fn work(&mut self) -> Result<usize> {
-        let batch =
-            if self.held == 0 { self.consumer.receive().await? } else { self.consumer.ack_and_receive().await? };
-        batch.iter().for_each(handle);
-        Ok(mem::replace(&mut self.held, batch.len()))
-    }
+/// The document that a billing worker inserts for an order.
+fn invoice(order: &[u8]) -> serde_json::Value {
+    serde_json::json!({ "amount": order.len(), "currency": "EUR", "state": "open" })
 }
 
 /// A subject whose subscribers each get every message.
@@ -201,7 +181,7 @@ pub trait Topic: Sync {
     /// Creates the publisher with this number.
     fn publisher(&self, number: u32) -> Result<Box<dyn Producer>>;
 
-    /// Creates the durable subscriber with this number, which prefetches up to `prefetch` messages.
+    /// Creates the durable subscriber with this number, which prefetches up to `prefetch` messages unless it is a runner.
     async fn subscribe(&self, number: u32, prefetch: u32) -> Result<Box<dyn Worker>>;
 }
 
@@ -283,29 +263,42 @@ impl System {
         })
     }
 
-    /// Creates the consumer with this number, which receives up to `batch` messages at once.
-    pub async fn consumer(&self, number: u32, batch: u32) -> Result<Box<dyn Consumer>> {
+    /// Creates the consumer with this number.
+    pub async fn consumer(&self, number: u32) -> Result<Box<dyn Consumer>> {
         Ok(match &self.target {
-            Target::Meshstore(meshstore) => Box::new(meshstore.consumer(number, batch)?),
-            Target::JetStream(queue) => Box::new(queue.queue_consumer(number, batch).await?),
-            Target::Postgres(postgres) => Box::new(postgres.consumer(batch).await?),
+            Target::Meshstore(meshstore) => Box::new(meshstore.consumer(number)?),
+            Target::JetStream(queue) => Box::new(queue.queue_consumer(number, 1).await?),
+            Target::Postgres(postgres) => Box::new(postgres.consumer(1).await?),
             Target::Etcd(_) | Target::AsEtcd(..) | Target::Nats(_) => bail!("this system has no work queue"),
         })
     }
 
-    /// Creates the worker with this number, which receives up to `batch` messages at once.
-    pub async fn batch_worker(&self, number: u32, batch: u32) -> Result<Box<dyn Worker>> {
-        Ok(Box::new(BatchWorker { consumer: self.consumer(number, batch).await?, held: 0 }))
+    /// Creates the worker with this number: a runner of meshstore, or a consumer that prefetches up to `prefetch` messages.
+    pub async fn worker(&self, number: u32, prefetch: u32) -> Result<Box<dyn Worker>> {
+        Ok(match &self.target {
+            Target::Meshstore(meshstore) => Box::new(meshstore.runner(number)?),
+            Target::JetStream(queue) => Box::new(queue.queue_consumer(number, prefetch).await?.into_prefetcher()),
+            Target::Postgres(postgres) => Box::new(postgres.consumer(prefetch).await?),
+            Target::Etcd(_) | Target::AsEtcd(..) | Target::Nats(_) => bail!("this system has no work queue"),
+        })
     }
 
-    /// Creates the worker with this number, which acknowledges single messages, and prefetches up to `prefetch`.
-    pub async fn prefetching_worker(&self, number: u32, prefetch: u32) -> Result<Box<dyn Worker>> {
+    /// Creates the worker with this number that acknowledges each message in a transaction, which also inserts its [`invoice`].
+    pub async fn billing_worker(&self, number: u32) -> Result<Box<dyn Worker>> {
         Ok(match &self.target {
-            Target::Meshstore(meshstore) => Box::new(meshstore.prefetcher(number, prefetch)?),
-            Target::JetStream(queue) => Box::new(queue.queue_consumer(number, prefetch).await?.into_prefetcher()),
-            // PostgreSQL prefetches by locking a batch, and a single commit acknowledges the whole batch.
-            _ => self.batch_worker(number, prefetch).await?,
+            Target::Meshstore(meshstore) => Box::new(meshstore.billing_runner(number)?),
+            Target::Postgres(postgres) => Box::new(postgres.billing_worker().await?),
+            _ => bail!("this system has no transactions over messages and documents"),
         })
+    }
+
+    /// Adds `count` messages to the work queue, in batches.
+    pub async fn fill_queue(&self, count: u64, value_bytes: usize) -> Result<()> {
+        match &self.target {
+            Target::Meshstore(meshstore) => meshstore.fill_queue(count, value_bytes).await,
+            Target::Postgres(postgres) => postgres.fill_queue(count, value_bytes).await,
+            _ => bail!("the queue of this system cannot be filled"),
+        }
     }
 
     /// Creates the topic, which has no subscribers yet.

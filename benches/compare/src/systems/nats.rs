@@ -270,9 +270,8 @@ impl Puller {
 
 #[async_trait]
 impl Consumer for Puller {
-    async fn receive(&mut self) -> Result<Vec<Bytes>> {
-        self.pull().await?;
-        Ok(self.received.iter().map(|message| message.payload.clone()).collect())
+    async fn receive(&mut self) -> Result<()> {
+        self.pull().await
     }
 
     async fn ack(&mut self) -> Result<()> {

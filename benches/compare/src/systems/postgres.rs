@@ -1,16 +1,16 @@
 //! PostgreSQL: a primary and two standbys. A commit waits until one standby has synced it, so that it is on two of three disks,
 //! like a write to the other systems.
 
-use std::{fs, os::unix::fs::PermissionsExt, path::Path, process::Command, sync::Arc, time::Duration};
+use std::{fs, mem, os::unix::fs::PermissionsExt, path::Path, process::Command, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
 use bytes::Bytes;
 use tokio_postgres::{NoTls, Statement};
 
-use super::{Client, Consumer, Events, Producer, found};
+use super::{Client, Consumer, Events, Producer, Worker, found, handle, invoice};
 use crate::{
-    load::{FOUND, Generator, Op, document, group, parts},
+    load::{FOUND, Generator, Op, document, group, parts, value},
     processes::{Nodes, free_port},
 };
 
@@ -50,6 +50,8 @@ const SEND: &str = "INSERT INTO queue (content) VALUES ($1)";
 /// The row locks are the claims, and the commit is the acknowledgement. So a message costs two commits, and not three.
 const RECEIVE: &str = "
     DELETE FROM queue WHERE id = ANY (ARRAY(SELECT id FROM queue ORDER BY id LIMIT $1 FOR UPDATE SKIP LOCKED)) RETURNING content";
+const INVOICES: &str = "CREATE TABLE invoices (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), document jsonb NOT NULL)";
+const INSERT_INVOICE: &str = "INSERT INTO invoices (document) VALUES (($1::text)::jsonb)";
 /// How long a consumer pauses when it finds the queue empty.
 const POLL: Duration = Duration::from_millis(1);
 
@@ -112,6 +114,7 @@ pub async fn start(bin: &Path, home: &Path) -> Result<(Nodes, Postgres)> {
     client.batch_execute(DOCUMENTS).await?;
     client.batch_execute(UNINDEXED).await?;
     client.batch_execute(QUEUE).await?;
+    client.batch_execute(INVOICES).await?;
     let mut postgres = Postgres { config: config.clone(), clients: Vec::new() };
     for _ in 0..CONNECTIONS {
         let (client, connection) = tokio_postgres::connect(&config, NoTls).await?;
@@ -158,7 +161,23 @@ impl Postgres {
         // A queue table's statistics say that it is empty, so the planner would scan all its dead rows.
         client.batch_execute("SET enable_seqscan = off").await?;
         let receive = client.prepare(RECEIVE).await?;
-        Ok(QueueConsumer { client: client.into(), receive, batch: batch.into() })
+        Ok(QueueConsumer { client, receive, batch: batch.into(), held: 0 })
+    }
+
+    pub async fn billing_worker(&self) -> Result<BillingWorker> {
+        let consumer = self.consumer(1).await?;
+        let insert = consumer.client.prepare(INSERT_INVOICE).await?;
+        Ok(BillingWorker { consumer, insert })
+    }
+
+    pub async fn fill_queue(&self, count: u64, value_bytes: usize) -> Result<()> {
+        let client = self.client(0).await?.client;
+        for numbers in parts(count, value_bytes) {
+            let contents: Vec<Vec<u8>> = numbers.map(|number| value(number, value_bytes).into()).collect();
+            client.execute("INSERT INTO queue (content) SELECT unnest($1::bytea[])", &[&contents]).await?;
+        }
+        // Otherwise autovacuum would do it during a measurement.
+        Ok(client.batch_execute("VACUUM ANALYZE queue").await?)
     }
 
     /// Inserts documents into a table.
@@ -227,15 +246,18 @@ impl Producer for Session {
     }
 }
 
+/// Prefetches by locking a batch, which a single commit acknowledges.
 pub struct QueueConsumer {
-    client: Arc<tokio_postgres::Client>,
+    client: tokio_postgres::Client,
     receive: Statement,
     batch: i64,
+    /// The size of the batch that is handled and not yet acknowledged.
+    held: usize,
 }
 
-#[async_trait]
-impl Consumer for QueueConsumer {
-    async fn receive(&mut self) -> Result<Vec<Bytes>> {
+impl QueueConsumer {
+    /// Waits for messages, and leaves the transaction that deletes them open.
+    async fn lock(&self) -> Result<Vec<Bytes>> {
         loop {
             let parameters: [&(dyn tokio_postgres::types::ToSql + Sync); 1] = [&self.batch];
             // Pipelines `BEGIN` and the query.
@@ -248,13 +270,46 @@ impl Consumer for QueueConsumer {
         }
     }
 
-    async fn ack(&mut self) -> Result<()> {
+    async fn commit(&self) -> Result<()> {
         Ok(self.client.batch_execute("COMMIT").await?)
     }
+}
 
-    async fn ack_and_receive(&mut self) -> Result<Vec<Bytes>> {
-        let client = Arc::clone(&self.client);
-        let commit = async { Ok(client.batch_execute("COMMIT").await?) };
-        Ok(tokio::try_join!(biased; commit, self.receive())?.1)
+#[async_trait]
+impl Consumer for QueueConsumer {
+    async fn receive(&mut self) -> Result<()> {
+        self.lock().await.map(drop)
+    }
+
+    async fn ack(&mut self) -> Result<()> {
+        self.commit().await
+    }
+}
+
+#[async_trait]
+impl Worker for QueueConsumer {
+    async fn work(&mut self) -> Result<usize> {
+        // The commit is pipelined with the query for the next batch.
+        let batch =
+            if self.held == 0 { self.lock().await? } else { tokio::try_join!(biased; self.commit(), self.lock())?.1 };
+        batch.iter().for_each(handle);
+        Ok(mem::replace(&mut self.held, batch.len()))
+    }
+}
+
+/// Commits one transaction for each message, in two round trips.
+pub struct BillingWorker {
+    consumer: QueueConsumer,
+    insert: Statement,
+}
+
+#[async_trait]
+impl Worker for BillingWorker {
+    async fn work(&mut self) -> Result<usize> {
+        let order = self.consumer.lock().await?.pop().context("no message")?;
+        let document = invoice(&order).to_string();
+        let insert = async { Ok(self.consumer.client.execute(&self.insert, &[&document]).await?) };
+        tokio::try_join!(biased; insert, self.consumer.commit())?;
+        Ok(1)
     }
 }

@@ -27,7 +27,7 @@ impl Handovers {
         Self { claimed, requeued: mailbox::requeued(&transaction.then) }
     }
 
-    /// Reports that the proposal has its outcome, whichever that is.
+    /// Reports that the proposal was applied, whether or not its guards held. If this is dropped instead, the owners release the claims.
     pub(super) fn end(self, node: &Node) {
         for (written, key) in self.claimed {
             // The owner is gone only if the node stops.

@@ -212,13 +212,13 @@ impl Mail {
     }
 }
 
-/// Sends a message to its receiver with its envelope, except for the subject: only [`Mail::publication`] publishes.
 impl<T: Into<Bytes>> From<T> for Mail {
     fn from(content: T) -> Self {
         Self::of(content)
     }
 }
 
+/// Sends a message to its receiver with its envelope, except for the subject: only [`Mail::publication`] publishes.
 impl From<Message> for Mail {
     fn from(mut message: Message) -> Self {
         message.envelope.subject.clear();

@@ -9,6 +9,7 @@ inputs:
       - ../../proto/meshstore/v1/mailbox.proto
       - ../../proto/meshstore/v1/policy.proto
       - ../../proto/meshstore/v1/storage.proto
+      - ../../proto/meshstore/v1/transactions.proto
       - ../../proto/meshstore/v1/watch.proto
   - directory: proto
 plugins:

@@ -10,6 +10,7 @@ import {
   type MessageShape,
 } from '@bufbuild/protobuf';
 
+import { LOCAL_ID_PREFIX, type TransactionBuffer } from './buffer.js';
 import { refused, Unavailable } from './errors.js';
 import type { Fence } from './generated/meshstore/v1/common_pb.js';
 import type { GetMessageResponse, ReadLargeMessageRequest } from './generated/meshstore/v1/mesh_pb.js';
@@ -80,6 +81,8 @@ export interface Backend {
 export class Connection {
   readonly backend: Backend;
   readonly writes = new WriteTracker();
+  /** The buffers of the open transactions that have one, by local id. */
+  readonly buffers = new Map<string, TransactionBuffer>();
   /** The namespaces and collections from which a value with a foreign spelling was read; see `spellings.ts`. */
   readonly foreignSpellings = new Set<string>();
   readonly #calls = new Set<Promise<unknown>>();
@@ -102,13 +105,24 @@ export class Connection {
   async call<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
-    { transactionId, signals, fence, trace }: CallContext = {},
+    context: CallContext = {},
   ): Promise<MessageShape<O>> {
+    const { transactionId, signals, fence, trace } = context;
     this.checkOpen();
     if (transactionId !== undefined) this.need('transactions');
+    const buffer = this.bufferOf(transactionId);
+    if (buffer) return buffer.call(method, create(method.input, request), context);
     const send = (signal?: AbortSignal): Promise<MessageShape<O>> =>
       this.track(this.backend.call(method, create(method.input, request), transactionId, { signal, fence, trace }));
     return signals ? abortable(signals, send) : send();
+  }
+
+  /** The buffer of a transaction, if it has one. Throws `Refused` for a local id that means nothing here. */
+  bufferOf(transactionId: string | undefined): TransactionBuffer | undefined {
+    if (!transactionId?.startsWith(LOCAL_ID_PREFIX)) return undefined;
+    const buffer = this.buffers.get(transactionId);
+    if (buffer) return buffer;
+    throw refused('the transaction has ended, or belongs to another store; to share one, use `transactions.begin`');
   }
 
   /**

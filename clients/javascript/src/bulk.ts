@@ -1,5 +1,8 @@
 // Mixed writes to one collection, in the notation of MongoDB's `bulkWrite`.
 
+import { isMessage, type Message } from '@bufbuild/protobuf';
+
+import type { Call, Responses, SendOptions } from './buffer.js';
 import type { DocumentFilter, Update } from './documents.js';
 import { expected, invalid, withContext } from './errors.js';
 import { Broker } from './generated/meshstore/v1/broker_pb.js';
@@ -40,15 +43,12 @@ interface StepOutcome {
   deleted?: bigint;
 }
 
-/** An operation whose arguments have been validated. */
-type Step = (scope: Scope, collection: CollectionName) => Promise<StepOutcome>;
+/** An operation whose arguments have been validated. It returns its call, or a function if it must read before it knows that. */
+type Step = (scope: Scope, collection: CollectionName) => Call | (() => Promise<Call>);
 
 const insertOne: Check<Step> = (given, argument) => {
   const json = required(members(given, { document: jsonObject }, argument).document, `${argument}.document`);
-  return async (scope, collection) => {
-    const { results } = await scope.call(method.insert, { ...collection, documentsJson: [json] });
-    return { insertedId: expected(results[0]).id };
-  };
+  return (_, collection) => ({ method: method.insert, request: { ...collection, documentsJson: [json] } });
 };
 
 const replaceOne: Check<Step> = (given, argument) => {
@@ -57,16 +57,17 @@ const replaceOne: Check<Step> = (given, argument) => {
   const selection = { filterJson: filterJson(filter, `${argument}.filter`) };
   const written = required(replacement, `${argument}.replacement`);
   const isText = (given as { replacement: unknown }).replacement instanceof JsonText;
-  return async (scope, collection) => {
-    let replacementJson = written;
-    if (scope.keepsSpellings && !isText) {
+  return (scope, collection) => {
+    const callWith = (replacementJson: string): Call => ({
+      method: method.update,
+      request: { ...collection, ...selection, replacementJson, upsert },
+    });
+    if (!scope.keepsSpellings || isText) return callWith(written);
+    return async () => {
       const { documents, typedFields } = await scope.call(method.find, { ...collection, ...selection, limit: 1 });
       const stored = documents[0]?.json;
-      if (stored) replacementJson = keepSpellings(written, stored, scope.parse(stored, typedFields));
-    }
-    const request = { ...collection, ...selection, replacementJson, upsert };
-    const { matched, upsertedId } = await scope.call(method.update, request);
-    return { matched, modified: matched, upsertedId };
+      return callWith(stored ? keepSpellings(written, stored, scope.parse(stored, typedFields)) : written);
+    };
   };
 };
 
@@ -74,7 +75,7 @@ function updating(limit?: bigint): Check<Step> {
   return (given, argument) => {
     const parts = members(given, { filter: unchecked, update: unchecked, upsert: flag }, argument);
     const request = { ...modification(parts, `${argument}.`), limit };
-    return (scope, collection) => scope.call(method.update, { ...collection, ...request });
+    return (_, collection) => ({ method: method.update, request: { ...collection, ...request } });
   };
 }
 
@@ -82,7 +83,7 @@ function deleting(limit?: bigint): Check<Step> {
   return (given, argument) => {
     const { filter } = members(given, { filter: unchecked }, argument);
     const request = { filterJson: filterJson(filter, `${argument}.filter`), limit };
-    return (scope, collection) => scope.call(method.deleteDocuments, { ...collection, ...request });
+    return (_, collection) => ({ method: method.deleteDocuments, request: { ...collection, ...request } });
   };
 }
 
@@ -101,17 +102,51 @@ export const bulkStep: Check<Step> = (given, argument) => {
   return only;
 };
 
-/** Runs the steps in order. An error names the one that failed. */
-export async function runSteps(steps: Step[], scope: Scope, collection: CollectionName): Promise<BulkResult> {
+/** Runs the steps in order. An error names the one that failed. With `commit`, their last batch commits a buffered transaction. */
+export async function runSteps(
+  steps: Step[],
+  scope: Scope,
+  collection: CollectionName,
+  { commit }: Pick<SendOptions, 'commit'> = {},
+): Promise<BulkResult> {
   const outcomes: StepOutcome[] = [];
-  for (const [index, step] of steps.entries()) {
-    try {
-      outcomes.push(await step(scope, collection));
-    } catch (error) {
-      throw withContext(error, `that was operations[${index}]`, { operation: String(index) });
-    }
+  const unsent: Call[] = [];
+  const fail = (error: unknown): never => {
+    throw withContext(error, `that was operations[${outcomes.length}]`, { operation: String(outcomes.length) });
+  };
+  const flush = async (options: SendOptions): Promise<void> => {
+    if (unsent.length === 0) return;
+    const calls = unsent.splice(0);
+    const { responses, failure } = await callAll(calls, scope, options);
+    for (const [index, response] of responses.entries()) outcomes.push(outcomeOf(expected(calls[index]), response));
+    if (responses.length < calls.length) fail(failure);
+  };
+  for (const step of steps) {
+    const call = step(scope, collection);
+    if (typeof call === 'function') await flush({});
+    unsent.push(typeof call === 'function' ? await call().catch(fail) : call);
   }
+  await flush({ commit });
   return summary(outcomes);
+}
+
+/** Makes the calls in order, up to the first that fails: in batches if the transaction has a buffer, and otherwise one by one. */
+async function callAll(calls: Call[], scope: Scope, options: SendOptions): Promise<Responses> {
+  const buffer = scope.connection.bufferOf(scope.settings.transactionId);
+  if (buffer?.accepts(scope.settings)) return buffer.send(calls, { ...options, signals: scope.signals });
+  const responses: Message[] = [];
+  try {
+    for (const call of calls) responses.push(await scope.call(call.method, call.request));
+    return { responses };
+  } catch (failure) {
+    return { responses, failure };
+  }
+}
+
+function outcomeOf({ request }: Call, response: Message): StepOutcome {
+  if (isMessage(response, method.insert.output)) return { insertedId: expected(response.results[0]).id };
+  const outcome = response as StepOutcome;
+  return 'replacementJson' in request ? { ...outcome, modified: outcome.matched } : outcome;
 }
 
 function summary(outcomes: StepOutcome[]): BulkResult {

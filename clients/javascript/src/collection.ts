@@ -289,7 +289,7 @@ export class Collection<T extends object = Record<string, unknown>> {
   /**
    * Executes inserts, updates and deletions atomically and in order. On error, `details.operation` is the failed one's index.
    *
-   * Each operation costs a round trip, so load data with `insertMany`.
+   * On a cluster it is one round trip for up to 1,024 operations, except in a transaction from `begin`.
    */
   bulkWrite(operations: readonly BulkOperation<T>[], options: Abortable = {}): Promise<BulkResult> {
     const { transactionId: outer } = this.#scope.settings;
@@ -300,7 +300,7 @@ export class Collection<T extends object = Record<string, unknown>> {
       const steps = listOf(bulkStep)(operations, 'operations');
       if (outer !== undefined || steps.length === 0) return runSteps(steps, scope, this.#collection);
       return new Transactions(scope).run(({ transactionId }) =>
-        runSteps(steps, scope.with({ transactionId }), this.#collection),
+        runSteps(steps, scope.with({ transactionId }), this.#collection, { commit: {} }),
       );
     });
   }

@@ -2,7 +2,12 @@
 
 import { fromBinary } from '@bufbuild/protobuf';
 
-import { BadRequestSchema, ErrorInfoSchema, ResourceInfoSchema } from './generated/google/rpc/details_pb.js';
+import {
+  BadRequestSchema,
+  ErrorInfoSchema,
+  ResourceInfoSchema,
+  StatusSchema,
+} from './generated/google/rpc/details_pb.js';
 
 const CAUSES = [
   'NO_LEADER',
@@ -225,6 +230,17 @@ export function fromStatus(message: string, encoded: Iterable<readonly [string, 
     }
   }
   return new (CLASSES.get(details['reason'] ?? '') ?? OutcomeUnknown)(message, details);
+}
+
+/** Like `fromStatus`, from an encoded `google.rpc.Status`. */
+export function fromEncodedStatus(message: string, status: Uint8Array): MeshstoreError {
+  const details = fromBinary(StatusSchema, status).details.map(({ typeUrl, value }) => [typeUrl, value] as const);
+  return fromStatus(message, details);
+}
+
+/** Whether a race with another writer has caused this error, so that the same work may succeed at once. */
+export function isConflict(error: unknown): boolean {
+  return error instanceof TransactionAborted || error instanceof Conflict;
 }
 
 /** The error for an invalid argument. It never shows the value, which may be a secret. */

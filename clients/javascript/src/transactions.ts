@@ -2,12 +2,14 @@
 
 import { create } from '@bufbuild/protobuf';
 
-import { refused, TransactionAborted } from './errors.js';
+import { TransactionBuffer } from './buffer.js';
+import { expected, TransactionAborted } from './errors.js';
 import { Isolation, Storage as Service, type BeginTransactionResponse } from './generated/meshstore/v1/storage_pb.js';
 import { callback, flag, oneOf, positive } from './input.js';
 import { transactionId, type Scope } from './scope.js';
 import type { Abortable, AbortableOrIndex, Begun, RunOptions, TransactionOptions } from './types.js';
 import { abortable, backoffMs, sleep, throwIfAborted } from './waiting.js';
+import { notCommitted } from './writes.js';
 
 const { method } = Service;
 
@@ -29,6 +31,7 @@ export class Transactions {
     this.#scope = scope;
   }
 
+  /** Begins a transaction whose id other stores and processes can use too. Each of its calls is a round trip. */
   async begin(options: TransactionOptions = {}): Promise<Begun> {
     this.#scope.connection.need('transactions');
     const { scope, ...request } = this.#scope.forCall(options, BEGIN);
@@ -50,20 +53,24 @@ export class Transactions {
     if (failure && !despiteFailures) {
       // If the transaction was aborted, the rollback throws the reason, which makes `run` retry.
       await this.rollback(id, { signal: options.signal });
-      const reason = failure.error instanceof Error ? failure.error.message : String(failure.error);
-      throw refused(`the transaction was not committed, because one of its writes has failed: ${reason}`);
+      throw notCommitted(failure.error);
     }
     // A node also tracks rejected writes in the transaction, including those of other clients, but it counts unmet
     // conditions as rejections, so those must be overridden.
     const despiteRefusals = despiteFailures || hasUnmetCondition;
-    const { revision } = await scope.call(method.commit, { transaction, despiteRefusals });
+    const buffer = scope.connection.bufferOf(transaction);
+    await buffer?.send([], { signals: scope.signals, commit: { despiteRefusals } });
+    const { revision } = buffer ?? (await scope.call(method.commit, { transaction, despiteRefusals }));
     this.#scope.connection.writes.forget(id);
-    return revision;
+    return expected(revision);
   }
 
   async rollback(id: string, options: AbortableOrIndex = {}): Promise<void> {
     this.#scope.connection.need('transactions');
-    await this.#scope.until(options).call(method.rollback, { transaction: transactionId(id, 'transactionId') });
+    const scope = this.#scope.until(options);
+    const transaction = transactionId(id, 'transactionId');
+    const buffer = scope.connection.bufferOf(transaction);
+    await (buffer ? scope.connection.track(buffer.rollBack()) : scope.call(method.rollback, { transaction }));
     this.#scope.connection.writes.forget(id);
   }
 
@@ -73,6 +80,9 @@ export class Transactions {
    * must have no other side effects. Its argument is the options for the calls in the transaction.
    *
    * The backoff is random, and at most one second.
+   *
+   * On a cluster, `set` and `setMany` without conditions return at once, and travel with the next other call or the commit, which
+   * also reports their errors. The transaction's id is valid only in this store.
    */
   async run<R>(
     body: (scope: { transactionId: string } & Abortable) => Promise<R>,
@@ -82,24 +92,44 @@ export class Transactions {
     const { signals } = this.#scope.forCall(options, { ...BEGIN, deadlineMs: positive }).scope;
     const { deadlineMs = Math.max(RUN_DEADLINE_MS, options.timeoutMs ?? 0), ...beginning } = options;
     const { signal } = options;
-    // Commit and rollback ignore the signal, so that an abort error always means that nothing was written.
-    const ending = new Transactions(this.#scope.with({ signals: undefined }));
     const deadlineAt = performance.now() + deadlineMs;
     for (let failures = 0; ; failures += 1) {
-      const { transactionId: id } = await this.begin(beginning);
       try {
-        const result = await body({ transactionId: id, ...(signal && { signal }) });
-        throwIfAborted(signals);
-        await ending.commit(id);
-        return result;
+        return await this.attempt((id) => body({ transactionId: id, ...(signal && { signal }) }), beginning);
       } catch (error) {
-        // Ignore a rollback error, so that the original error is thrown. The transaction then ends by its timeout.
-        const rollback = ending.rollback(id).catch(() => undefined);
-        if (!signals.some(({ aborted }) => aborted)) await rollback;
         const pauseMs = backoffMs(failures);
         if (!(error instanceof TransactionAborted) || performance.now() + pauseMs >= deadlineAt) throw error;
         await sleep(pauseMs, signals);
       }
+    }
+  }
+
+  /** @internal One attempt of `run`. On a cluster, `body` may commit through the transaction's buffer. */
+  async attempt<R>(body: (id: string) => Promise<R>, options: TransactionOptions): Promise<R> {
+    const { scope, ...settings } = this.#scope.forCall(options, BEGIN);
+    const { connection, signals } = scope;
+    connection.checkOpen();
+    throwIfAborted(signals);
+    const isCluster = connection.backend.name === 'cluster';
+    const buffer = isCluster ? new TransactionBuffer(connection, settings, scope.settings) : undefined;
+    const id = buffer?.localId ?? (await this.begin(options)).transactionId;
+    if (buffer) connection.buffers.set(id, buffer);
+    // Commit and rollback ignore the signal, so that an abort error always means that nothing was written.
+    const ending = new Transactions(this.#scope.with({ signals: undefined }));
+    try {
+      const result = await body(id);
+      if (buffer?.revision === undefined) {
+        throwIfAborted(signals);
+        await ending.commit(id);
+      }
+      return result;
+    } catch (error) {
+      // Ignore a rollback error, so that the original error is thrown. The transaction then ends by its timeout.
+      const rollback = ending.rollback(id).catch(() => undefined);
+      if (!signals.some(({ aborted }) => aborted)) await rollback;
+      throw error;
+    } finally {
+      connection.buffers.delete(id);
     }
   }
 }

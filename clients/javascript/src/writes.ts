@@ -3,7 +3,7 @@
 // This must happen in the client: the store never sees a value that is not valid JSON, and does not know whether the
 // caller gave up on a call. Tracking sits above the backends, so it applies to all of them.
 
-import { AlreadyExists, ConditionFailed, NotFound } from './errors.js';
+import { AlreadyExists, ConditionFailed, NotFound, refused, type Refused } from './errors.js';
 
 /** The maximum lifetime of a transaction. Older records belong to abandoned transactions. */
 const RETENTION_MS = 300_000;
@@ -80,6 +80,12 @@ export class WriteTracker {
   }
 }
 
-function isUnmetCondition(error: unknown): boolean {
+/** The error of a transaction in which a write has failed. */
+export function notCommitted(failure: unknown): Refused {
+  const reason = failure instanceof Error ? failure.message : String(failure);
+  return refused(`the transaction was not committed, because one of its writes has failed: ${reason}`);
+}
+
+export function isUnmetCondition(error: unknown): boolean {
   return error instanceof AlreadyExists || error instanceof ConditionFailed || error instanceof NotFound;
 }

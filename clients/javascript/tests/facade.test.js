@@ -108,12 +108,15 @@ onBackends((store, backend) => {
     expect((await storage.has(`half ${despiteFailures}`)).exists).toBe(despiteFailures);
   });
 
+  // A condition makes a cluster respond to the write itself, instead of at the commit.
+  const CREATE = { overwrite: false };
   const FAILING = {
     'answers that its value is no JSON': (storage, scope) => storage.set('credit', new Map(), scope),
     'answers that its key is taken': (storage, scope) => storage.set('debit', 1, { ...scope, overwrite: false }),
     'answers that an option is unknown': (storage, scope) => storage.set('credit', 1, { ...scope, overwite: true }),
-    'throws, and is ignored': (storage, scope) => Promise.allSettled([storage.namespace('default', scope).set('', 1)]),
-    'is not awaited': (storage, scope) => void storage.set('', 1, scope),
+    'throws, and is ignored': (storage, scope) =>
+      Promise.allSettled([storage.namespace('default', scope).set('', 1, CREATE)]),
+    'is not awaited': (storage, scope) => void storage.set('', 1, { ...scope, ...CREATE }),
   };
 
   test.each(Object.keys(FAILING))('run commits nothing if a write %s', async (how) => {
@@ -142,7 +145,7 @@ onBackends((store, backend) => {
     let attempts = 0;
     const body = async (scope) => {
       attempts += 1;
-      if (attempts === 1) await until('the timeout', async () => !(await storage.set('late', 1, scope)).success);
+      if (attempts === 1) await until('the timeout', async () => !(await storage.increment('late', 1, scope)).success);
     };
     await storage.transactions.run(body, { timeoutMs: 1_000 });
     expect(attempts).toBeGreaterThan(1);

@@ -3,8 +3,7 @@
 import { fromBinary, toBinary, type DescMessage, type DescMethodUnary, type MessageShape } from '@bufbuild/protobuf';
 
 import { PAGE_LIMIT, type Abilities, type Backend, type CallControl } from '../backend.js';
-import { fromStatus, invalid } from '../errors.js';
-import { StatusSchema } from '../generated/google/rpc/details_pb.js';
+import { fromEncodedStatus, invalid } from '../errors.js';
 import { FenceSchema } from '../generated/meshstore/v1/common_pb.js';
 import {
   GetMessageResponseSchema,
@@ -104,9 +103,5 @@ function nativeControl({ signal, fence }: CallControl = {}): NativeCallControl |
 /** Returns a result of the native module, or throws it if it is an error. */
 function unwrap<T extends object | null | undefined>(response: T | Refusal): T {
   if (!response || !('status' in response)) return response;
-  const { details } = fromBinary(StatusSchema, response.status);
-  throw fromStatus(
-    response.message,
-    details.map(({ typeUrl, value }) => [typeUrl, value]),
-  );
+  throw fromEncodedStatus(response.message, response.status);
 }

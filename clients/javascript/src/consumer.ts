@@ -1,18 +1,36 @@
-// A consumer that claims messages in batches, and hands them out one at a time.
+// The loop that claims and acknowledges in batches, for runs and for programs that take one message at a time.
 //
-// One call acknowledges the previous batch and claims the next. When a batch's deadline passes, its acknowledgements
-// are sent and the messages that the handler has not reached are released. So a slow handler does not withhold messages
-// from other consumers.
+// The next batch is requested only when the previous one is used up, and the request carries the acknowledgements. Each batch
+// is *due* shortly after its arrival. Then its acknowledgements are sent, and the messages that the handler has not reached are
+// released. So a slow handler does not withhold messages from other consumers.
 
-import { invalid, refused } from './errors.js';
+import { invalid, isRetryable, refused } from './errors.js';
 import type { ConsumeResponse, Delivery as DeliveryMessage } from './generated/meshstore/v1/mailbox_pb.js';
 import { members, nonNegative, signal } from './input.js';
 import type { Delivery, ReceiveOptions } from './mailbox.js';
-import { BATCH_LIMIT, closable, longPoll, type Claim, type Receiver } from './receiver.js';
+import { BATCH_LIMIT, claimOf, closable, longPoll, type Claim, type Poll, type Receiver } from './receiver.js';
 import { abortable, onAbort, throwIfAborted, type Signals } from './waiting.js';
 
-/** The deadline of a batch, capped at half its claim duration. */
-const BATCH_MS = 250;
+/** How long after its arrival a batch is due, capped at a third of its claim duration. */
+const HOLD_MS = 250;
+/** The share of that time that the handler should need for a batch. */
+const TARGET_SHARE = 0.4;
+/** A batch is at most this many times as large as the previous one. */
+const MAX_GROWTH = 8;
+/** How long an acknowledgement waits for others, if the request that could have carried it is already on its way. */
+const ACK_DELAY_MS = 1;
+/** The pause after a failure to send acknowledgements or to release messages in the background. */
+const RETRY_MS = 1_000;
+
+interface Batch {
+  /** Like `dueAt`, relative to `performance.now()`. */
+  arrivedAt: number;
+  dueAt: number;
+  /** How many of its messages the handler has taken. */
+  taken: number;
+  /** Whether it had as many messages as were requested. */
+  isFull: boolean;
+}
 
 export interface PrefetchOptions {
   /** The maximum number of messages claimed at once, 1 to 1,000. Default: 64. */
@@ -27,16 +45,14 @@ export class Consumer implements AsyncIterable<Delivery> {
   readonly #closing = new AbortController();
   readonly #handedOut = new WeakSet<Delivery>();
   /** Acknowledgements are kept until a node confirms them, so a failed call loses none. Resending one is harmless. */
-  readonly #acknowledgements = new Set<Claim>();
-  #buffer: Delivery[] = [];
+  readonly #acknowledgements = new Map<Claim, 'unsent' | 'sent'>();
+  /** The messages of the batch that the handler has not taken. They stay until their release has succeeded. */
+  #buffer: DeliveryMessage[] = [];
+  #batch: Batch = { arrivedAt: 0, dueAt: 0, taken: 0, isFull: false };
   /** How many messages the next call requests. */
   #window = 1;
-  /** The size of the current batch; reset to 0 once `#window` has been adjusted for it. */
-  #batchSize = 0;
-  /** The deadline of the current batch, relative to `performance.now()`. */
-  #dueAt = 0;
   #timer: ReturnType<typeof setTimeout> | undefined;
-  #releasing = Promise.resolve();
+  #releasing: Promise<void> | undefined;
   #isReceiving = false;
   #lost = 0;
 
@@ -46,7 +62,7 @@ export class Consumer implements AsyncIterable<Delivery> {
     this.#prefetch = prefetch;
     this.#deliveryOf = deliveryOf;
     const { connection } = receiver;
-    const stopListening = onAbort([connection.closing], () => connection.inBackground(this.#settle()));
+    const stopListening = onAbort([connection.closing], () => connection.inBackground(this.#settle({ isLast: true })));
     onAbort([this.#closing.signal], stopListening);
   }
 
@@ -77,12 +93,8 @@ export class Consumer implements AsyncIterable<Delivery> {
    */
   ack(delivery: Delivery): void {
     if (!this.#handedOut.has(delivery)) throw invalid('delivery', 'must be one that this consumer has returned');
-    const { connection } = this.#receiver;
-    connection.checkOpen();
-    this.#acknowledgements.add(delivery.claim);
-    // The handler was still running when the consumer was closed, and no further call will come.
-    if (this.#closing.signal.aborted) connection.inBackground(this.#settle());
-    else this.#settleWhenDue();
+    this.#receiver.connection.checkOpen();
+    this.acknowledge(delivery.claim);
   }
 
   /**
@@ -92,7 +104,57 @@ export class Consumer implements AsyncIterable<Delivery> {
   async close(): Promise<void> {
     this.#closing.abort(refused('the consumer is closed; make another with `consumer`'));
     const { connection } = this.#receiver;
-    if (!connection.isClosed) await connection.track(this.#settle());
+    if (!connection.isClosed) await connection.track(this.#settle({ isLast: true }));
+  }
+
+  /** @internal Like `ack`, without its checks. */
+  acknowledge(claim: Claim): void {
+    this.#acknowledgements.set(claim, 'unsent');
+    // The handler was still running when the consumer was closed, and no further call will come.
+    if (this.#closing.signal.aborted) this.#receiver.connection.inBackground(this.#settle());
+    else if (this.#timer === undefined) this.#settleAfter(this.#isReceiving ? ACK_DELAY_MS : this.#leftMs);
+  }
+
+  /** @internal The next prefetched message, unless the batch is due: then it is released, or its claim may have expired. */
+  take(): Delivery | undefined {
+    const fields = this.#leftMs > 0 ? this.#buffer.shift() : undefined;
+    if (fields) this.#batch.taken += 1;
+    return fields && this.#deliveryOf(fields);
+  }
+
+  /**
+   * @internal
+   * Makes one call for the next batch, of at least `wanted` messages if there are that many. Call it when `take` returns nothing.
+   */
+  async refill({ wanted = 1, waitMs, signals }: Omit<Poll, 'maxMessages'>): Promise<void> {
+    this.#adaptWindow();
+    this.#isReceiving = true;
+    try {
+      // Wait for the release to finish, or later messages would overtake the released ones.
+      if (this.#buffer.length > 0) await abortable(signals, () => this.#release());
+      const maxMessages = Math.max(this.#window, wanted);
+      const claims = this.#takeUnsent();
+      // What this call cannot carry must not wait for its response.
+      if (this.#acknowledgements.values().some((state) => state === 'unsent')) this.#settleAfter(ACK_DELAY_MS);
+      else this.#stopTimer();
+      const { deliveries } = await this.#confirm(
+        claims,
+        this.#receiver.consume(claims, { maxMessages, wanted, waitMs, signals }),
+      );
+      const arrivedAt = performance.now();
+      const dueAt = arrivedAt + Math.min(HOLD_MS, Number(deliveries[0]?.claimMs ?? 0) / 3);
+      this.#batch = { arrivedAt, dueAt, taken: 0, isFull: deliveries.length === maxMessages };
+      this.#buffer = deliveries;
+    } finally {
+      this.#isReceiving = false;
+      if (this.#buffer.length > 0 || this.#acknowledgements.size > 0) this.#settleAfter(this.#leftMs);
+    }
+  }
+
+  /** @internal Makes the batch due now. */
+  endBatch(): void {
+    this.#batch.dueAt = 0;
+    this.#settleAfter(0);
   }
 
   async *#loop(options: unknown, closed: AbortSignal): AsyncGenerator<Delivery, void> {
@@ -115,54 +177,44 @@ export class Consumer implements AsyncIterable<Delivery> {
     const signals = [...callerSignals, this.#closing.signal];
     throwIfAborted(signals);
     if (this.#isReceiving) throw refused('the consumer is already waiting; make one for each concurrent handler');
-    // A handler that never yields to the event loop keeps the timer from firing.
-    if (this.#isOverdue) this.#releaseBuffer();
-    if (this.#buffer.length === 0) await this.#fill(waitMs, signals);
-    const delivery = this.#buffer.shift();
-    if (delivery) this.#handedOut.add(delivery);
-    return delivery;
+    const take = (): Delivery[] => {
+      const delivery = this.take();
+      if (delivery) this.#handedOut.add(delivery);
+      return delivery ? [delivery] : [];
+    };
+    const receive = (pollMs: number): Promise<Delivery[]> => this.refill({ waitMs: pollMs, signals }).then(take);
+    return take()[0] ?? (await longPoll(waitMs, receive))[0];
   }
 
-  get #isOverdue(): boolean {
-    return performance.now() >= this.#dueAt;
+  /** The time until the batch is due. */
+  get #leftMs(): number {
+    return Math.max(0, this.#batch.dueAt - performance.now());
   }
 
-  async #fill(waitMs: number, signals: Signals): Promise<void> {
-    this.#adjustWindow();
-    this.#isReceiving = true;
-    try {
-      // Wait for the release to finish, or later messages would overtake the released ones.
-      await abortable(signals, () => this.#releasing);
-      const batch = await longPoll(waitMs, (pollMs) => this.#consume(pollMs, signals));
-      this.#buffer = batch.map(this.#deliveryOf);
-      this.#batchSize = batch.length;
-      this.#dueAt = performance.now() + Math.min(BATCH_MS, (this.#buffer[0]?.claimMs ?? 0) / 2);
-    } finally {
-      this.#isReceiving = false;
-      this.#settleWhenDue();
-    }
+  /** Sizes the next batch by the handler's speed in the last one. The window grows only if that was full. */
+  #adaptWindow(): void {
+    const { arrivedAt, dueAt, taken, isFull } = this.#batch;
+    if (taken === 0) return;
+    // A browser's clock is coarse.
+    const elapsedMs = Math.max(performance.now() - arrivedAt, 0.01);
+    const affordable = Math.floor((taken * TARGET_SHARE * (dueAt - arrivedAt)) / elapsedMs);
+    const largest = isFull ? Math.min(taken * MAX_GROWTH, this.#prefetch) : this.#window;
+    this.#window = Math.max(1, Math.min(affordable, largest));
+    this.#batch.taken = 0;
   }
 
-  #adjustWindow(): void {
-    if (this.#batchSize === 0) return;
-    if (this.#isOverdue) this.#window = Math.ceil(this.#window / 2);
-    else if (this.#batchSize === this.#window) this.#window = Math.min(2 * this.#window, this.#prefetch);
-    this.#batchSize = 0;
-  }
-
-  async #consume(waitMs: number, signals: Signals): Promise<DeliveryMessage[]> {
-    const claims = this.#unconfirmed();
-    if (claims.length === this.#acknowledgements.size) this.#stopTimer();
-    const response = await this.#receiver.consume(claims, { maxMessages: this.#window, waitMs, signals });
-    this.#confirm(claims, response);
-    return response.deliveries;
-  }
-
-  #settleWhenDue(): void {
+  /** Sets the timer, which sends the acknowledgements, and releases the rest of a batch that is due. */
+  #settleAfter(delayMs: number): void {
     const { connection } = this.#receiver;
-    if (connection.isClosed || (this.#buffer.length === 0 && this.#acknowledgements.size === 0)) return;
-    const leftMs = Math.max(0, this.#dueAt - performance.now());
-    this.#timer ??= setTimeout(() => connection.inBackground(this.#settle()), leftMs);
+    this.#stopTimer();
+    if (connection.isClosed || this.#closing.signal.aborted) return;
+    this.#timer = setTimeout(() => {
+      // A timer can fire slightly early.
+      if (!this.#isReceiving) this.#batch.dueAt = Math.min(this.#batch.dueAt, performance.now());
+      connection.track(this.#settle()).catch((error: unknown) => {
+        if (isRetryable(error) && this.#timer === undefined) this.#settleAfter(RETRY_MS);
+      });
+    }, delayMs);
   }
 
   #stopTimer(): void {
@@ -170,38 +222,57 @@ export class Consumer implements AsyncIterable<Delivery> {
     this.#timer = undefined;
   }
 
-  /** Ends the batch: releases its remaining messages, and sends all acknowledgements. */
-  async #settle(): Promise<void> {
+  /**
+   * Releases the remaining messages, and sends the acknowledgements. With `isLast` it also resends those of calls that are on their
+   * way, which may have been interrupted.
+   */
+  async #settle({ isLast = false } = {}): Promise<void> {
     this.#stopTimer();
-    this.#dueAt = 0;
-    this.#releaseBuffer();
-    try {
-      while (this.#acknowledgements.size > 0) {
-        const claims = this.#unconfirmed();
-        this.#confirm(claims, await this.#receiver.acknowledge(claims));
-      }
-    } finally {
-      await this.#releasing;
+    if (isLast) {
+      this.#batch.dueAt = 0;
+      for (const claim of this.#acknowledgements.keys()) this.#acknowledgements.set(claim, 'unsent');
     }
+    const flush = async (): Promise<void> => {
+      for (let claims; (claims = this.#takeUnsent()).length > 0;) {
+        await this.#confirm(claims, this.#receiver.acknowledge(claims));
+      }
+    };
+    const outcomes = await Promise.allSettled([flush(), this.#buffer.length > 0 && this.#release()]);
+    for (const outcome of outcomes) if (outcome.status === 'rejected') throw outcome.reason;
   }
 
-  #releaseBuffer(): void {
-    const claims = this.#buffer.splice(0).map(({ claim }) => claim);
-    // A claim that cannot be released expires, so the error can be ignored.
-    if (claims.length > 0) this.#releasing = this.#receiver.release({ claims }).catch(() => undefined);
+  #release(): Promise<void> {
+    const release = async (): Promise<void> => {
+      await this.#receiver.release({ claims: this.#buffer.map(claimOf) });
+      this.#buffer = [];
+    };
+    return (this.#releasing ??= release().finally(() => (this.#releasing = undefined)));
   }
 
   /** The acknowledgements for the next call, which may name each message only once. */
-  #unconfirmed(): Claim[] {
-    const byId = new Map(Array.from(this.#acknowledgements, (claim) => [claim.id, claim]));
-    return [...byId.values()].slice(0, BATCH_LIMIT);
+  #takeUnsent(): Claim[] {
+    const byId = new Map<string, Claim>();
+    for (const [claim, state] of this.#acknowledgements) {
+      if (state === 'sent' || byId.has(claim.id)) continue;
+      this.#acknowledgements.set(claim, 'sent');
+      if (byId.set(claim.id, claim).size === BATCH_LIMIT) break;
+    }
+    return [...byId.values()];
   }
 
-  #confirm(claims: Claim[], { lost }: ConsumeResponse): void {
-    const lostIds = new Set(lost);
-    for (const claim of claims) {
-      // If two calls carried the same claim, count it as lost only once.
-      if (this.#acknowledgements.delete(claim) && lostIds.has(claim.id)) this.#lost += 1;
+  /** Waits for the call that carries these acknowledgements. If it fails, a later one sends them again. */
+  async #confirm(claims: Claim[], call: Promise<ConsumeResponse>): Promise<ConsumeResponse> {
+    try {
+      const response = await call;
+      const lostIds = new Set(response.lost);
+      for (const claim of claims) {
+        // If two calls carried the same claim, count it as lost only once.
+        if (this.#acknowledgements.delete(claim) && lostIds.has(claim.id)) this.#lost += 1;
+      }
+      return response;
+    } catch (error) {
+      for (const claim of claims) if (this.#acknowledgements.has(claim)) this.#acknowledgements.set(claim, 'unsent');
+      throw error;
     }
   }
 }

@@ -30,6 +30,7 @@ export type { Collection } from './collection.js';
 export type * from './collections.js';
 export type * from './consumer.js';
 export type { CollectionInfo, Declaration, DocumentIndex, GrantOptions, Permission } from './declarations.js';
+export type { DeliveryTransaction } from './delivery-transaction.js';
 export type * from './documents.js';
 export type { Envelope, EnvelopeOptions, HopOptions } from './envelope.js';
 export type { Cause, Details, Duplicate } from './errors.js';

@@ -2,7 +2,8 @@
 
 import type { MessageInitShape } from '@bufbuild/protobuf';
 
-import { ENVELOPE, envelopeFields, HOP, type EnvelopeOptions, type HopOptions } from './envelope.js';
+import { ENVELOPE, envelopeFields, HOP, type Envelope, type EnvelopeOptions, type HopOptions } from './envelope.js';
+import { invalid } from './errors.js';
 import { Mailbox as Service, type MailSchema } from './generated/meshstore/v1/mailbox_pb.js';
 import { bytes, members, nonEmptyText, required, text, type Checked } from './input.js';
 import type { Claim } from './receiver.js';
@@ -84,6 +85,17 @@ export function publicationOf(
 ): Mail {
   const { dedupKey, ...envelope } = options;
   return { message: { from, content }, dedupKey, ...envelopeFields({ ...envelope, subject }) };
+}
+
+/** The reply to a message with this envelope. */
+export function replyOf(
+  from: string,
+  { replyTo, correlationId }: Envelope,
+  content: Uint8Array,
+  headers?: Record<string, string>,
+): Mail {
+  if (!replyTo) throw invalid('replyTo', 'is not set, so the sender of this message expects no reply');
+  return mailOf(from, replyTo, content, { headers, ...(correlationId && { correlationId }) });
 }
 
 /** Checks an `OutgoingMessage`. */

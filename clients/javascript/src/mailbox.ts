@@ -1,8 +1,9 @@
 // Mailboxes: the messages to one receiver, as a work queue.
 
 import { Consumer, type PrefetchOptions } from './consumer.js';
-import { envelopeOf, HOP, type Envelope, type HopOptions } from './envelope.js';
-import { expected, invalid } from './errors.js';
+import { DeliveryTransaction } from './delivery-transaction.js';
+import { envelopeFields, envelopeOf, HOP, type Envelope, type HopOptions } from './envelope.js';
+import { expected, invalid, isConflict } from './errors.js';
 import {
   Mailbox as Service,
   MailboxSettings_WhenFull as WhenFull,
@@ -39,6 +40,7 @@ import {
   publicationOf,
   PUBLISH,
   publishedMail,
+  replyOf,
   SEND,
   type ForwardOptions,
   type Mail,
@@ -50,7 +52,7 @@ import {
 } from './mail.js';
 import { messageTraceOf, type MessageTrace } from './message-trace.js';
 import { pages, resultsOf } from './pages.js';
-import { BATCH_LIMIT, closable, longPoll, Receiver, type Claim, type Poll } from './receiver.js';
+import { BATCH_LIMIT, closable, longPoll, Receiver, type Claim } from './receiver.js';
 import {
   isReplyAddress,
   REQUEST,
@@ -61,16 +63,19 @@ import {
 } from './request-reply.js';
 import { lease, LINEARIZABLE } from './requests.js';
 import { runSettings, type Handler, type RunOptions } from './run/options.js';
-import { Runner, type Source } from './run/runner.js';
+import { Runner } from './run/runner.js';
 import { transactionId, type Scope } from './scope.js';
 import { traceOf } from './trace.js';
-import type { Abortable, AbortableOrIndex, Results } from './types.js';
+import { Transactions } from './transactions.js';
+import type { Abortable, AbortableOrIndex, Results, TransactionOptions } from './types.js';
 import type { Signals } from './waiting.js';
 import { changeOf, Watch, WATCH, type WatchOptions } from './watch.js';
 
 const { method } = Service;
 
 const DEFAULT_PREFETCH = 64;
+/** The most messages in a batch of a run, unless more handlers are free. */
+const RUN_PREFETCH = 256;
 
 export interface Message {
   id: string;
@@ -331,9 +336,9 @@ export class Mailbox implements AsyncIterable<Delivery> {
    * holds after the store is closed, which makes this call throw `OutcomeUnknown`.
    */
   async request(to: string, content: Uint8Array | string, options: RequestOptions = {}): Promise<Reply> {
-    const { scope, timeoutMs } = this.#scope.forCall(options, REQUEST);
+    const { scope, timeoutMs, dedupKey, ...envelope } = this.#scope.forCall(options, REQUEST);
     const request = { from: this.name, to: nonEmptyText(to, 'to'), content: bytes(content, 'content') };
-    return sendRequest(request, scope, timeoutMs);
+    return sendRequest({ ...request, dedupKey, ...envelopeFields(envelope) }, scope, timeoutMs);
   }
 
   /**
@@ -376,7 +381,10 @@ export class Mailbox implements AsyncIterable<Delivery> {
   /**
    * Passes each message to a handler, riding out outages, until the signal is aborted or the store is closed. When the
    * handler returns, its message is acknowledged, unless the handler has already settled it. If the handler throws, the
-   * message is retried, and eventually becomes a dead letter.
+   * message is retried, and eventually becomes a dead letter. After `TransactionAborted` or `Conflict`, the handler is
+   * called again at once, which is no failed attempt.
+   *
+   * Messages are prefetched and acknowledged in batches, as by a `consumer`.
    *
    * Throws `InvalidArgument`, `Unauthenticated` or `PermissionDenied` at the start, and `LockLost` or `NotFound` if the
    * mailbox uses a lock or a lease that has ended.
@@ -388,13 +396,7 @@ export class Mailbox implements AsyncIterable<Delivery> {
     callback(handler, 'handler');
     const settings = runSettings(options, this.name);
     this.#scope.connection.checkOpen();
-    const source: Source = {
-      name: this.name,
-      connection: this.#scope.connection,
-      receive: (poll) => this.#poll(poll),
-      release: ({ claim }) => this.#receiver.release({ claims: [claim] }),
-    };
-    await new Runner(source, handler, settings).run();
+    await new Runner(this.#receiver, this.consumer({ prefetch: RUN_PREFETCH }), handler, settings).run();
   }
 
   /** Claims the next message; `undefined` if none comes within `waitMs`. */
@@ -540,12 +542,9 @@ export class Mailbox implements AsyncIterable<Delivery> {
     return statusOf(expected((await this.#scope.until(options).call(method.show, { mailbox: this.name })).status));
   }
 
-  #receive(maxMessages: number, waitMs: number, signals: Signals): Promise<Delivery[]> {
-    return longPoll(waitMs, (pollMs) => this.#poll({ maxMessages, waitMs: pollMs, signals }));
-  }
-
-  async #poll(poll: Poll): Promise<Delivery[]> {
-    return (await this.#receiver.receive(poll)).map((fields) => new Delivery(this, fields, this.#scope));
+  async #receive(maxMessages: number, waitMs: number, signals: Signals): Promise<Delivery[]> {
+    const batch = await longPoll(waitMs, (pollMs) => this.#receiver.receive({ maxMessages, waitMs: pollMs, signals }));
+    return batch.map((fields) => new Delivery(this, fields, this.#scope));
   }
 
   async *#loop(options: unknown, closed: AbortSignal): AsyncGenerator<Delivery, void> {
@@ -577,6 +576,16 @@ export class Mailbox implements AsyncIterable<Delivery> {
   }
 }
 
+/** @internal What a handler has done with its delivery, so that a run does not settle it again. */
+export interface Progress {
+  /** Resolves after the calls that settle the message, which a handler may not have awaited. `undefined` before the first. */
+  isSettled: Promise<boolean> | undefined;
+  /** The transaction that is in progress. */
+  transaction: Promise<unknown> | undefined;
+  /** Whether the last transaction has lost a race. */
+  hasConflict: boolean;
+}
+
 /**
  * A message that you have claimed. Unless you settle it, it is delivered again when the claim runs out.
  *
@@ -588,6 +597,11 @@ export class Delivery {
   readonly envelope: Envelope;
   /** How often the message has been delivered, including this delivery: 1 the first time. */
   readonly deliveryCount: number;
+  /**
+   * Like `deliveryCount`, without the deliveries that were lost in a prefetched batch. This is what counts towards `maxAttempts`
+   * and `maxDeliveries`.
+   */
+  readonly attempt: number;
   /** The duration of the claim at the time the message was received. */
   readonly claimMs: number;
   /** @internal */
@@ -596,13 +610,14 @@ export class Delivery {
   readonly #scope: Scope;
   readonly #hasEnvelope: boolean;
   readonly #isLarge: boolean;
-  #isSettled = Promise.resolve(false);
+  readonly #progress: Progress = { isSettled: undefined, transaction: undefined, hasConflict: false };
 
   /** @internal */
   constructor(mailbox: Mailbox, fields: DeliveryMessage, scope: Scope) {
     this.message = messageOf(fields, scope);
     this.envelope = this.message.envelope;
     this.deliveryCount = fields.deliveryCount;
+    this.attempt = fields.deliveryCount - fields.excusedDeliveries;
     this.claimMs = Number(fields.claimMs);
     this.claim = scope.result({ id: this.message.id, token: fields.token });
     this.#mailbox = mailbox;
@@ -611,9 +626,15 @@ export class Delivery {
     this.#isLarge = fields.message?.large !== undefined;
   }
 
+  /** @internal */
+  get progress(): Progress {
+    return this.#progress;
+  }
+
   /** Whether the sender waits for a `reply` in `Mailbox.request`. */
   get isRequest(): boolean {
-    return isReplyAddress(this.envelope.replyTo ?? '');
+    const { replyTo } = this.envelope;
+    return replyTo !== undefined && isReplyAddress(replyTo);
   }
 
   /** Deletes the message, and sends, relays and publishes in the same transaction. */
@@ -627,10 +648,36 @@ export class Delivery {
    */
   async reply(content: Uint8Array | string, options: ReplyOptions = {}): Promise<Sent> {
     const { scope, headers } = this.#scope.forCall(options, { headers: HOP.headers });
-    const { replyTo, correlationId } = this.envelope;
-    if (!replyTo) throw invalid('replyTo', 'is not set, so the sender of this message expects no reply');
-    const envelope = { headers, ...(correlationId && { correlationId }) };
-    return this.#passOn(mailOf(this.#mailbox.name, replyTo, bytes(content, 'content'), envelope), scope);
+    return this.#passOn(replyOf(this.#mailbox.name, this.envelope, bytes(content, 'content'), headers), scope);
+  }
+
+  /**
+   * Runs `body` once, in a transaction that also acknowledges the message, so that its effects happen exactly once. Returns what
+   * `body` returned. A request that gets no reply and is not relayed gets an empty reply.
+   *
+   * After `TransactionAborted` you still have the claim, and a run repeats its handler. Throws `NotFound` of the kind `claim` if
+   * the claim is lost. Nothing is written in these cases, nor if `body` throws or one of its writes has failed.
+   */
+  async transaction<R>(body: (tx: DeliveryTransaction) => R, options: TransactionOptions = {}): Promise<Awaited<R>> {
+    callback(body, 'body');
+    const scope = withinTrace(this.#scope, this).until({ signal: options?.signal });
+    const attempt: Promise<Awaited<R>> = new Transactions(scope).attempt(async (id): Promise<Awaited<R>> => {
+      const tx = new DeliveryTransaction(scope.with({ transactionId: id }), this, this.#mailbox.name);
+      const result = await body(tx);
+      tx.acknowledge();
+      // Not before, or a body that hangs would keep a run from settling the message after its timeout.
+      void settle([this], attempt);
+      return result;
+    }, options);
+    this.progress.transaction = attempt;
+    try {
+      return await attempt;
+    } catch (error) {
+      this.progress.hasConflict = isConflict(error);
+      throw error;
+    } finally {
+      this.progress.transaction = undefined;
+    }
   }
 
   /** Passes the message on under its id, with its envelope and its content of any size. The hop happens exactly once. */
@@ -672,20 +719,6 @@ export class Delivery {
     return this.#mailbox.extend([this], options);
   }
 
-  /** @internal Waits for the calls that settle the message, which a handler may not have awaited. */
-  isSettled(): Promise<boolean> {
-    return this.#isSettled;
-  }
-
-  /** @internal */
-  noteSettling(call: Promise<unknown>): void {
-    const earlier = this.#isSettled;
-    this.#isSettled = call.then(
-      () => true,
-      () => earlier,
-    );
-  }
-
   async #passOn(mail: Mail, scope: Scope): Promise<Sent> {
     const transaction = { mailbox: this.#mailbox.name, claims: [this.claim], mail: [mail] };
     const { sent } = await settle([this], commit(transaction, withinTrace(scope, this)));
@@ -700,7 +733,13 @@ function checkDelivery(value: unknown, argument: string): Delivery {
 
 /** Records the call that settles these deliveries, so that a run does not settle them again. */
 function settle<R>(deliveries: readonly Delivery[], call: Promise<R>): Promise<R> {
-  for (const delivery of deliveries) delivery.noteSettling(call);
+  for (const { progress } of deliveries) {
+    const earlier = progress.isSettled ?? false;
+    progress.isSettled = call.then(
+      () => true,
+      () => earlier,
+    );
+  }
   return call;
 }
 

@@ -39,6 +39,8 @@ export interface ClaimTerms {
 /** One request for messages. */
 export interface Poll {
   maxMessages: number;
+  /** How many of them are handled at once; the others are prefetched. Default: all. */
+  wanted?: number;
   waitMs: number;
   signals: Signals;
 }
@@ -47,46 +49,53 @@ export interface Poll {
 export class Receiver {
   readonly connection: Connection;
   readonly terms: ClaimTerms;
+  readonly mailbox: string;
   readonly #scope: Scope;
-  readonly #mailbox: string;
 
   constructor(scope: Scope, mailbox: string, terms: ClaimTerms) {
     this.connection = scope.connection;
     this.terms = terms;
     this.#scope = scope;
-    this.#mailbox = mailbox;
+    this.mailbox = mailbox;
   }
 
   async receive(poll: Poll): Promise<DeliveryMessage[]> {
     return (await this.#claim(poll, (request) => this.#scope.call(method.receive, request))).deliveries;
   }
 
-  /** Acknowledges, and then receives. */
+  /** Acknowledges, and then prefetches. */
   consume(acknowledge: Claim[], poll: Poll): Promise<ConsumeResponse> {
-    return this.#claim(poll, (request) => this.#scope.call(method.consume, { ...request, acknowledge }));
+    return this.#claim(poll, (request) =>
+      this.#scope.call(method.consume, { ...request, acknowledge, prefetch: true }),
+    );
+  }
+
+  /** Waits for one poll without receiving, so that requests know that the mailbox has a consumer. */
+  async standBy(signals: Signals): Promise<void> {
+    await this.#scope.with({ signals }).call(method.consume, { mailbox: this.mailbox, waitMs: BigInt(POLL_MS) });
   }
 
   /** Only acknowledges. It also works while the store is closing. */
   acknowledge(claims: Claim[]): Promise<ConsumeResponse> {
-    const request = create(method.consume.input, { mailbox: this.#mailbox, acknowledge: claims });
+    const request = create(method.consume.input, { mailbox: this.mailbox, acknowledge: claims });
     return this.connection.backend.call(method.consume, request, undefined, { fence: this.#scope.settings.fence });
   }
 
   /** Releases messages without counting a delivery. It also works while the store is closing. */
   async release(what: { claims: Claim[] } | { requestId: bigint }): Promise<void> {
-    const request = create(method.release.input, { mailbox: this.#mailbox, ...what });
+    const request = create(method.release.input, { mailbox: this.mailbox, ...what });
     await this.connection.backend.call(method.release, request);
   }
 
   async #claim<Response extends { deliveries: DeliveryMessage[] }>(
-    { maxMessages, waitMs, signals }: Poll,
+    { maxMessages, wanted = maxMessages, waitMs, signals }: Poll,
     call: (request: object) => Promise<Response>,
   ): Promise<Response> {
     const requestId = randomId();
-    const request = { mailbox: this.#mailbox, maxMessages, waitMs: BigInt(waitMs), ...this.terms, requestId };
+    const request = { mailbox: this.mailbox, maxMessages, waitMs: BigInt(waitMs), ...this.terms, requestId };
     const cancel = (): void => this.connection.inBackground(this.release({ requestId }));
     try {
-      return await this.connection.interruptible(async () => this.#withContent(await call(request)), {
+      return await this.connection.interruptible(async () => this.#withContent(await call(request), wanted), {
         signals: [...this.#scope.signals, ...signals],
         cancel,
         undo: ({ deliveries }) => this.#giveBack(deliveries),
@@ -97,14 +106,24 @@ export class Receiver {
     }
   }
 
-  /** Fetches the contents that were too large for a response. It leaves out the messages for which that fails. */
-  async #withContent<Response extends { deliveries: DeliveryMessage[] }>(response: Response): Promise<Response> {
+  /**
+   * Fetches the contents that were too large for a response. It leaves out the messages for which that fails. Such content is
+   * not prefetched, since a batch of it could outlast its claims, and exhaust the memory.
+   */
+  async #withContent<Response extends { deliveries: DeliveryMessage[] }>(
+    response: Response,
+    wanted: number,
+  ): Promise<Response> {
     const deliveries: DeliveryMessage[] = [];
-    for (const delivery of response.deliveries) {
+    for (const [index, delivery] of response.deliveries.entries()) {
+      if (delivery.message?.large && index >= wanted) {
+        await this.#giveBack(response.deliveries.slice(index));
+        break;
+      }
       try {
         if (!delivery.message?.large || (await this.#fetchContent(delivery))) deliveries.push(delivery);
       } catch (error) {
-        warn(`mailbox ${this.#mailbox}: the message ${delivery.message?.id} cannot be read, and is given back`, error);
+        warn(`mailbox ${this.mailbox}: the message ${delivery.message?.id} cannot be read, and is given back`, error);
         this.connection.inBackground(this.#giveBack([delivery]));
       }
     }
@@ -130,14 +149,18 @@ export class Receiver {
    */
   async #giveBack(deliveries: DeliveryMessage[]): Promise<void> {
     if (deliveries.length === 0) return;
-    const claims = deliveries.map(({ message, token }) => ({ id: message?.id ?? '', token }));
+    const claims = deliveries.map(claimOf);
     try {
       await this.release({ claims });
     } catch {
-      const request = { mailbox: this.#mailbox, claims, reason: 'the consumer had stopped waiting' };
+      const request = { mailbox: this.mailbox, claims, reason: 'the consumer had stopped waiting' };
       await this.connection.backend.call(method.nack, create(method.nack.input, request));
     }
   }
+}
+
+export function claimOf({ message, token }: DeliveryMessage): Claim {
+  return { id: message?.id ?? '', token };
 }
 
 /** Calls `poll` repeatedly, passing the time that it may wait, until it returns items or `waitMs` has elapsed. */

@@ -4,13 +4,15 @@
 // backend retries a call unchanged, so after an outage the node's timeout may start too late. Therefore, when the
 // caller's timeout expires, a final call with no time left either withdraws the request or finds its reply.
 
+import { ENVELOPE, type EnvelopeOptions } from './envelope.js';
 import { DeadlineExceeded, isFull, isRetryable, MeshstoreError, OutcomeUnknown, refused } from './errors.js';
 import {
   Mailbox as Service,
   RequestReplyResponse_State as State,
   type RequestReplyResponse,
 } from './generated/meshstore/v1/mailbox_pb.js';
-import { between } from './input.js';
+import { between, text } from './input.js';
+import type { Mail } from './mail.js';
 import type { Scope } from './scope.js';
 import type { Abortable } from './types.js';
 import { backoffMs, sleep } from './waiting.js';
@@ -25,7 +27,9 @@ const DEFAULT_TIMEOUT_MS = 10_000;
 /** How long after its timeout a request waits for the store to confirm that it was withdrawn. */
 const WITHDRAWAL_MS = 1_000;
 
-export interface RequestOptions extends Abortable {
+export interface RequestOptions extends Abortable, Pick<EnvelopeOptions, 'headers' | 'correlationId' | 'orderingKey'> {
+  /** As for `send`, but a duplicate throws `AlreadyExists`, since no reply would come. */
+  dedupKey?: string;
   /** How long to wait for the reply, up to 300,000. Default: 10,000. */
   timeoutMs?: number;
 }
@@ -46,9 +50,17 @@ interface Request {
   from: string;
   to: string;
   content: Uint8Array;
+  envelope?: Mail['envelope'];
+  dedupKey?: string;
 }
 
-export const REQUEST = { timeoutMs: between(1, 300_000) };
+export const REQUEST = {
+  timeoutMs: between(1, 300_000),
+  headers: ENVELOPE.headers,
+  correlationId: ENVELOPE.correlationId,
+  orderingKey: ENVELOPE.orderingKey,
+  dedupKey: text,
+};
 
 /** Whether this is a reply address, of the kind at which `sendRequest` waits. */
 export function isReplyAddress(address: string): boolean {

@@ -21,6 +21,8 @@ type Settings = CallContext &
   Pick<ScopeOptions, 'raw' | 'dates'> &
   Pick<Options, 'plainResults'> & {
     snapshot?: Snapshot;
+    /** The service of the collections in the transactions of a mailbox's deliveries. */
+    service?: string;
     /** Identifies the namespace or the collection whose values are parsed. */
     container?: string;
   };

@@ -137,7 +137,7 @@ export class Storage {
 
   /** The messages to one receiver, as a work queue. It does not need to be created first. Only on a cluster. */
   mailbox(name: string, options: ConsumerOptions = {}): Mailbox {
-    return new Mailbox(this.#scope, name, options);
+    return new Mailbox(this.#scope.with({ service: this.#service }), name, options);
   }
 
   /** Lists and watches mailboxes, and configures those without settings of their own. Only on a cluster. */

@@ -28,9 +28,9 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
     return inbox;
   }
 
-  /** Handles batches of 1, 2 and 4 messages, and the beginning of one of 8. Returns how many it has handled. */
+  /** Handles a batch of 1 message, and the beginning of one of 8. Returns how many it has handled. */
   async function handleSome(consumer) {
-    const handled = 9;
+    const handled = 3;
     for (let n = 0; n < handled; n += 1) consumer.ack(await consumer.next());
     return handled;
   }

@@ -116,6 +116,7 @@ const HANDLES = {
   transactions: {
     handle: storage.transactions,
     calls: { begin: [], commit: begin, rollback: begin, run: [async () => 1] },
+    others: ['attempt'],
   },
   collection: {
     handle: storage.collection('notes'),
@@ -195,7 +196,7 @@ const HANDLES = {
           .send('prefetched', 'text')
           .then(() => []),
     },
-    others: ['deliveries', 'ack', 'lost', 'close'],
+    others: ['deliveries', 'ack', 'lost', 'close', 'acknowledge', 'take', 'refill', 'endBatch'],
   },
 };
 

@@ -118,19 +118,23 @@ const SUBJECTS = {
     javascript: {
       types: ['Mailbox', 'Mailboxes', 'Delivery'],
       gaps: {
-        [NO_MESH]: ['commit', 'service'],
-        'it is a field of the message': ['content'],
+        [NO_MESH]: ['commit', 'route', 'service'],
+        'it is a field of the message': ['content', 'arrivedAt'],
         'the options `signal` and `onStatus` of `run` do it': ['runner'],
       },
     },
     python: {
-      types: ['Mailbox', 'Mailboxes', 'Delivery'],
+      types: ['Sender', 'Mailbox', 'Mailboxes', 'Delivery'],
       gaps: { 'a loop over the mailbox does it': ['deliveries'], '`messages` has them': ['trace', 'watch'] },
     },
     rust: {
       types: ['Mailbox', 'Mailboxes', 'Delivery'],
       names: { sendMany: 'send', deliveries: 'next', run: 'runner' },
-      gaps: { '`Messages::trace` does it': ['trace'], '`Client::watch` watches all kinds of data': ['watch'] },
+      gaps: {
+        '`stored` has it': ['arrivedAt'],
+        '`Messages::trace` does it': ['trace'],
+        '`Client::watch` watches all kinds of data': ['watch'],
+      },
     },
     go: {
       types: ['Mailbox', 'Delivery', 'Client'],
@@ -140,11 +144,12 @@ const SUBJECTS = {
         deliveries: 'receive',
         receive: 'receiveBatch',
         commit: 'ack',
+        transaction: 'transact',
         run: 'runner',
         trace: 'traceMessage',
         watch: 'watchMessages',
       },
-      gaps: { [GO_STUBS]: ['list', 'settings'], 'it is a field of the message': ['content'] },
+      gaps: { [GO_STUBS]: ['list', 'settings'], 'it is a field': ['content', 'arrivedAt'] },
     },
   },
   'the client': {

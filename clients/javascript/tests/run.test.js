@@ -8,7 +8,7 @@ import { afterAll, beforeEach, describe, expect, onTestFinished, test, vi } from
 
 import { CLIENTS, take } from './support/backends.js';
 import { Cluster, until } from './support/cluster.js';
-import { captureWarnings, connect, emptied, gate, HOUR_MS, start, textOf } from './support/runs.js';
+import { captureWarnings, connect, emptied, gate, HOUR_MS, recordCalls, start, textOf } from './support/runs.js';
 
 const cluster = await Cluster.start();
 afterAll(() => cluster.stop());
@@ -97,7 +97,7 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
     expect(reasons).toEqual(['😀'.repeat(63), 'half \ufffd', 'undefined', 'an object', 'RangeError']);
   });
 
-  test('no more messages are claimed than there are free handlers', async () => {
+  test('slow handlers hold only their own messages', async () => {
     const inbox = await filled([...'abcdefgh']);
     const gates = [];
     start(inbox, () => gates[gates.push(gate()) - 1].opened, { concurrency: 3, shutdownTimeoutMs: 0 });
@@ -105,7 +105,87 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
     expect(await inbox.status()).toMatchObject({ claimed: 3, ready: 5 });
     gates[1].open();
     await until('the next handler', () => gates.length >= 4);
-    expect(await inbox.status()).toMatchObject({ claimed: 3, ready: 4 });
+    await until('the release', async () => (await inbox.status()).ready === 4);
+    expect(await inbox.status()).toMatchObject({ claimed: 3, depth: 7 });
+    expect(gates).toHaveLength(4);
+  });
+
+  test('a fast handler gets growing batches, whose requests carry the acknowledgements', async () => {
+    const storage = await connect(client, cluster.options);
+    const contents = Array.from({ length: 1_000 }, (_, n) => String(n));
+    const inbox = await filled(contents, { storage });
+    const calls = recordCalls(storage);
+    const seen = [];
+    const run = start(inbox, ({ message }) => seen.push(textOf(message)) === 900 && void run.stop());
+    await run.ended;
+    expect(seen).toEqual(contents.slice(0, 900));
+    expect(calls.length).toBeLessThan(50);
+    expect(calls[0].request).toMatchObject({ maxMessages: 1, prefetch: true });
+    expect(Math.max(...calls.map(({ request }) => request.maxMessages ?? 0))).toBeLessThanOrEqual(256);
+    expect(await inbox.status()).toMatchObject({ depth: 100, ready: 100 });
+    expect(await inbox.next()).toMatchObject({ deliveryCount: 1 });
+  });
+
+  test('an acknowledgement does not wait for a receive that is on its way', async () => {
+    const storage = await connect(client, cluster.options);
+    const inbox = await filled(['a'], { storage });
+    const calls = recordCalls(storage);
+    start(inbox, () => until('the next receive', () => calls.length > 1), { concurrency: 2 });
+    await emptied(inbox);
+    expect(calls.find(({ request }) => request.acknowledge?.length).request.maxMessages).toBe(0);
+  });
+
+  test('a delivery that was lost in a prefetched batch is no attempt', async () => {
+    const storage = await connect(client, cluster.options);
+    const inbox = await filled([...'abc'], { storage });
+    const lease = await storage.lease(HOUR_MS);
+    const consumer = storage.mailbox(inbox.name, { lease }).consumer();
+    consumer.ack(await consumer.next());
+    await consumer.next();
+    await consumer.next();
+    await lease.release();
+    const seen = [];
+    const handler = ({ message, deliveryCount, attempt }) => {
+      if (textOf(message) === 'b') seen.push([deliveryCount, attempt]);
+      throw new Error('fails');
+    };
+    start(inbox, handler, { maxAttempts: 2, retryDelayMs: 0 });
+    await emptied(inbox);
+    expect(seen).toEqual([
+      [2, 1],
+      [3, 2],
+    ]);
+  });
+
+  test('a run whose handlers are all busy stands by for requests', async () => {
+    const storage = await connect(client, cluster.options);
+    const inbox = await filled(['slow'], { storage });
+    const calls = recordCalls(storage);
+    const { opened, open } = gate();
+    start(inbox, ({ isRequest }) => (isRequest ? 'pong' : opened));
+    await until('the call', () => calls.some(({ request }) => request.maxMessages === 0 && request.waitMs > 0n));
+    const replying = storage.mailbox('asker').request(inbox.name, 'ping', { timeoutMs: 60_000 });
+    await until('the request', async () => (await inbox.status()).ready === 1);
+    open();
+    expect(textOf(await replying)).toBe('pong');
+  });
+
+  test('a request takes the options of a message', async () => {
+    const inbox = await filled([]);
+    const handler = vi.fn();
+    await start(inbox, handler).reaches('connected');
+    const envelope = { headers: { a: 'b' }, orderingKey: 'key', correlationId: '7' };
+    const ask = () => inbox.request(inbox.name, 'ping', { ...envelope, dedupKey: 'once' });
+    await ask();
+    await expect(ask()).rejects.toMatchObject({ name: 'AlreadyExists' });
+    expect(handler.mock.calls.map(([delivery]) => delivery.envelope)).toMatchObject([envelope]);
+  });
+
+  test('the context of a handler serves as the options of a call', async () => {
+    const inbox = await filled(['a']);
+    start(inbox, (_, context) => inbox.status(context), { maxAttempts: 1 });
+    await emptied(inbox);
+    expect((await inbox.status()).deadLetters).toBe(0);
   });
 
   test('a handler that times out has failed, and counts as busy until it ends', async () => {
@@ -261,7 +341,7 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
     const seen = [];
     const handler = ({ message }) => seen.push(textOf(message)) && opened;
     const running = hasty.mailbox(inbox.name, { claimMs: HOUR_MS });
-    const acks = vi.spyOn(running, 'ack');
+    const calls = recordCalls(hasty);
     const run = start(running, handler, { concurrency: 2 });
     await until('the handler', () => seen.length > 0);
 
@@ -270,7 +350,10 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
     const late = start(hasty.mailbox('late'), never);
     await Promise.all([run.reaches('degraded'), late.reaches('degraded')]);
     const { since } = run.statuses.at(-1);
-    await until('acknowledgements that fail', () => acks.mock.calls.length > 2);
+    await until(
+      'acknowledgements that fail',
+      () => calls.filter(({ request }) => request.acknowledge?.length).length > 2,
+    );
     expect(run.statuses.at(-1)).toEqual({ state: 'degraded', since, reason: expect.stringMatching(/./) });
 
     await own.restart(1);

@@ -1,13 +1,17 @@
 // Handles one message: runs the handler, keeps the claim alive meanwhile, and settles the message accordingly.
+//
+// A handler that ends quickly and well needs no timer, no signal and no call: it leaves its acknowledgement with the consumer.
+// The runner has any other supervised.
 
-import { isFull, isRetryable, unlessMissing } from '../errors.js';
+import type { Consumer } from '../consumer.js';
+import { isConflict, isFull, isRetryable, unlessMissing } from '../errors.js';
 import { bytes, kindOf } from '../input.js';
 import type { Delivery } from '../mailbox.js';
+import type { Receiver } from '../receiver.js';
 import { ERROR_HEADER } from '../request-reply.js';
-import { abortable, sleep, type Signals } from '../waiting.js';
+import { abortable, onAbort, sleep, type Signals } from '../waiting.js';
 import { warn } from '../warn.js';
-import type { Handler, RunSettings, Undeliverable } from './options.js';
-import type { Source } from './runner.js';
+import type { Handler, HandlerContext, RunSettings, Undeliverable } from './options.js';
 
 /** After an error, a run pauses for one to two times this long. */
 const PAUSE_MS = 500;
@@ -15,14 +19,16 @@ const PAUSE_MS = 500;
 const MAX_RETRY_DELAY_MS = 60_000;
 /** The maximum length of a dead letter's reason that the store accepts. */
 const REASON_BYTES = 255;
+/** A handler is repeated at once after this many conflicts, and after a random pause from then on. */
+const IMMEDIATE_REPEATS = 2;
+const MAX_CONFLICT_PAUSE_MS = 100;
 
 /** The state shared by all `Handling`s of a run. */
 export interface Worker {
-  source: Source;
+  receiver: Receiver;
+  consumer: Consumer;
   handler: Handler;
   settings: RunSettings;
-  /** When any of these aborts, the run stops waiting for the handler and releases its message. */
-  interrupts: Signals;
   /** When any of these aborts, calls to the store are no longer retried. */
   ends: Signals;
 }
@@ -33,86 +39,136 @@ type Verdict = { kind: 'handled' | 'interrupted' } | { kind: 'failed'; reason: s
 export class Handling {
   readonly #worker: Worker;
   readonly #delivery: Delivery;
-  /** The handler's promise, while the handler is running. */
-  #call: Promise<unknown> | undefined;
+  readonly #startedAt = performance.now();
+  /** `settled` also if the message is left to be delivered again. */
+  #stage: 'handling' | 'settling' | 'settled' = 'handling';
+  #settling: Promise<void> | undefined;
+  /** The source of the handler's signal, created when it is first needed. */
+  #cancellation: AbortController | undefined;
+  /** Aborted when the message is settled. Only a supervised handling has it. */
+  #supervision: AbortController | undefined;
+  #timeout: ReturnType<typeof setTimeout> | undefined;
 
   constructor(worker: Worker, delivery: Delivery) {
     this.#worker = worker;
     this.#delivery = delivery;
   }
 
-  get isHandlerRunning(): boolean {
-    return this.#call !== undefined;
+  get isSettled(): boolean {
+    return this.#stage === 'settled';
   }
 
-  async handlerEnded(): Promise<void> {
-    await Promise.allSettled([this.#call]);
-  }
-
-  /** Resolves when the message is settled, or is left to be delivered again. Never rejects. */
+  /** Resolves when the handler has ended, which may be long after its timeout, and the message is settled. Never rejects. */
   async run(): Promise<void> {
-    const done = new AbortController();
+    for (let conflicts = 0; this.#stage === 'handling'; conflicts += 1) {
+      try {
+        if (conflicts > IMMEDIATE_REPEATS) await sleep(conflictPauseMs(conflicts), [this.#signal]);
+        const result = await this.#callHandler();
+        const { progress, isRequest } = this.#delivery;
+        if (progress.transaction) await progress.transaction;
+        if (isRequest) await this.#replyWith(result);
+        this.#conclude({ kind: 'handled' });
+      } catch (error) {
+        const { hasConflict, isSettled } = this.#delivery.progress;
+        if (!(hasConflict || isConflict(error)) || (await isSettled)) this.#fail(error);
+      }
+    }
+    if (this.#settling) await this.#settling;
+  }
+
+  /** Starts to extend the claim, and to watch the handler's time. */
+  supervise(): void {
+    if (this.#supervision || this.isSettled) return;
+    const { settings, ends } = this.#worker;
+    this.#supervision = new AbortController();
     // A handler is not aborted for a lost claim.
-    this.#keepClaim([done.signal, ...this.#worker.ends]).catch(() => undefined);
-    try {
-      await this.#settle(await this.#runHandler());
-    } catch (error) {
-      warn(
-        `mailbox ${this.#worker.source.name}: the message ${this.#delivery.message.id} may be delivered again`,
-        error,
-      );
-    } finally {
-      done.abort();
-    }
+    this.#keepClaim([this.#supervision.signal, ...ends]).catch(() => undefined);
+    const leftMs = Math.max(0, this.#startedAt + settings.handlerTimeoutMs - performance.now());
+    if (this.#stage === 'handling') this.#timeout = setTimeout(() => this.#timeOut(), leftMs);
   }
 
-  async #runHandler(): Promise<Verdict> {
-    const { source, settings, interrupts } = this.#worker;
-    const { message, deliveryCount } = this.#delivery;
-    const timeout = new AbortController();
-    const timer = setTimeout(() => {
-      timeout.abort(new DOMException(`it took longer than ${settings.handlerTimeoutMs} ms`, 'TimeoutError'));
-    }, settings.handlerTimeoutMs);
-    try {
-      await abortable([timeout.signal, ...interrupts], (signal) => {
-        this.#call = this.#callHandler(signal).finally(() => (this.#call = undefined));
-        return this.#call;
-      });
-      return { kind: 'handled' };
-    } catch (error) {
-      if (interrupts.some(({ aborted }) => aborted)) return { kind: 'interrupted' };
-      warn(
-        `mailbox ${source.name}: the handler has failed on delivery ${deliveryCount} of the message ${message.id}`,
-        error,
-      );
-      return { kind: 'failed', reason: shorten(reasonOf(error)) };
-    } finally {
-      clearTimeout(timer);
-    }
+  /** Resolves when the message is settled. */
+  async settled(): Promise<void> {
+    this.supervise();
+    const signal = this.#supervision?.signal;
+    if (signal) await new Promise((resolve) => onAbort([signal], resolve));
   }
 
-  async #callHandler(signal: AbortSignal): Promise<unknown> {
+  /** Stops waiting for the handler, and releases the message. */
+  interrupt(reason: unknown): void {
+    if (this.#stage !== 'handling') return;
+    this.#conclude({ kind: 'interrupted' });
+    this.#cancel(reason);
+  }
+
+  get #signal(): AbortSignal {
+    return (this.#cancellation ??= new AbortController()).signal;
+  }
+
+  #cancel(reason: unknown): void {
+    (this.#cancellation ??= new AbortController()).abort(reason);
+  }
+
+  #timeOut(): void {
+    const reason = new DOMException(`it took longer than ${this.#worker.settings.handlerTimeoutMs} ms`, 'TimeoutError');
+    this.#fail(reason);
+    this.#cancel(reason);
+  }
+
+  #callHandler(): unknown {
     const { handler, settings } = this.#worker;
-    // Yield so that the run registers the whole batch first; a handler that closes the store then strands no message.
-    await Promise.resolve();
-    signal.throwIfAborted();
     const notice = noticeOf(this.#delivery);
     if (notice) return settings.onUndeliverable(notice);
-    const result = await handler(this.#delivery, { signal });
-    signal.throwIfAborted();
-    return this.#replyWith(result);
+    this.#delivery.progress.hasConflict = false;
+    const signal = (): AbortSignal => this.#signal;
+    // A plain object, so that a handler can pass it on as the options of a call.
+    const context: HandlerContext = {
+      get signal() {
+        return signal();
+      },
+    };
+    return handler(this.#delivery, context);
   }
 
-  /** Sends what the handler of a request has returned as the reply, unless the handler has settled the request. */
+  /** Sends what the handler of a request has returned as the reply, unless the request is settled, or about to be. */
   async #replyWith(result: unknown): Promise<void> {
-    const delivery = this.#delivery;
-    if (result === undefined || result === null || !delivery.isRequest || (await delivery.isSettled())) return;
-    await delivery.reply(bytes(result, "the handler's result"));
+    if (result === undefined || result === null || (await this.#delivery.progress.isSettled)) return;
+    if (this.#stage === 'handling') await this.#delivery.reply(bytes(result, "the handler's result"));
+  }
+
+  #fail(error: unknown): void {
+    if (this.#stage !== 'handling') return;
+    const { message, deliveryCount } = this.#delivery;
+    const { mailbox } = this.#worker.receiver;
+    warn(`mailbox ${mailbox}: the handler has failed on delivery ${deliveryCount} of the message ${message.id}`, error);
+    this.#conclude({ kind: 'failed', reason: shorten(reasonOf(error)) });
+  }
+
+  /** Has the message settled. Only the first verdict counts. */
+  #conclude(verdict: Verdict): void {
+    if (this.#stage !== 'handling') return;
+    const { receiver, consumer } = this.#worker;
+    const { message, claim, progress, isRequest } = this.#delivery;
+    this.#stage = 'settling';
+    clearTimeout(this.#timeout);
+    if (verdict.kind === 'handled' && !isRequest && !progress.isSettled) {
+      consumer.acknowledge(claim);
+      return this.#end();
+    }
+    this.#settling = receiver.connection
+      .track(this.#settle(verdict))
+      .catch((error) => warn(`mailbox ${receiver.mailbox}: the message ${message.id} may be delivered again`, error))
+      .finally(() => this.#end());
+  }
+
+  #end(): void {
+    this.#stage = 'settled';
+    this.#supervision?.abort();
   }
 
   /** Settles the message, retrying through an outage, during which the claim does not expire. */
   async #settle(verdict: Verdict): Promise<void> {
-    while (!(await this.#delivery.isSettled())) {
+    while (!(await this.#delivery.progress.isSettled)) {
       try {
         // The claim is also gone if an earlier attempt has succeeded, or a request has timed out.
         await unlessMissing(this.#trySettle(verdict), 'claim');
@@ -125,19 +181,19 @@ export class Handling {
   }
 
   #trySettle(verdict: Verdict): Promise<unknown> {
-    const { source, settings } = this.#worker;
+    const { receiver, settings } = this.#worker;
     const delivery = this.#delivery;
     switch (verdict.kind) {
       case 'handled':
         return delivery.isRequest ? delivery.reply('') : delivery.ack();
       case 'interrupted':
-        return source.release(delivery);
+        return receiver.release({ claims: [delivery.claim] });
       case 'failed': {
         const { reason } = verdict;
         // A request is not retried: its sender is waiting, and decides whether to try again.
         if (delivery.isRequest) return delivery.reply('', { headers: { [ERROR_HEADER]: reason } });
-        if (delivery.deliveryCount >= settings.maxAttempts) return delivery.reject(reason);
-        return delivery.nack({ delayMs: retryDelayMs(settings.retryDelayMs, delivery.deliveryCount), reason });
+        if (delivery.attempt >= settings.maxAttempts) return delivery.reject(reason);
+        return delivery.nack({ delayMs: retryDelayMs(settings.retryDelayMs, delivery.attempt), reason });
       }
     }
   }
@@ -179,10 +235,15 @@ function shorten(reason: string): string {
   return reason.slice(0, read).toWellFormed();
 }
 
-/** The delay after the handler has failed on this delivery. */
-function retryDelayMs(firstMs: number, deliveryCount: number): number {
+/** The pause after this many conflicts in a row. It is random, so that the rivals drift apart. */
+function conflictPauseMs(conflicts: number): number {
+  return Math.min(2 ** (conflicts - IMMEDIATE_REPEATS), MAX_CONFLICT_PAUSE_MS) * (0.5 + Math.random() / 2);
+}
+
+/** The delay after the handler has failed on this attempt. */
+function retryDelayMs(firstMs: number, attempt: number): number {
   // Cap the factor: otherwise it would overflow to `Infinity`, and `0 * Infinity` is `NaN`.
-  const factor = Math.min(2 ** (deliveryCount - 1), MAX_RETRY_DELAY_MS);
+  const factor = Math.min(2 ** (attempt - 1), MAX_RETRY_DELAY_MS);
   return Math.max(Math.min(firstMs * factor, MAX_RETRY_DELAY_MS), firstMs);
 }
 

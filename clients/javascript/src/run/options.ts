@@ -39,7 +39,7 @@ export interface RunOptions {
   signal?: AbortSignal;
   /** How many messages are handled at once, 1 to 1,000. Default: 1. */
   concurrency?: number;
-  /** A message becomes a dead letter if the handler fails on this delivery or a later one. Default: 5. */
+  /** A message becomes a dead letter if the handler fails on this `attempt` or a later one. Default: 5. */
   maxAttempts?: number;
   /** The delay before the first retry. It doubles with each further one, up to a minute. Default: 1,000. */
   retryDelayMs?: number;

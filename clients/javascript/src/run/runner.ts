@@ -1,13 +1,13 @@
-// The loop behind `Mailbox.run`: it claims as many messages as there are free handlers, survives any outage of the
-// store, and shuts down gracefully.
+// `Mailbox.run`: gives the messages of a prefetching consumer to the free handlers, survives any outage of the store, and shuts
+// down gracefully.
 //
-// Nothing is prefetched, so a message never waits behind a slow handler while another consumer is idle.
+// A handler that has finished takes the next prefetched message itself, so the runner works once for each batch.
 
-import type { Connection } from '../backend.js';
+import type { Consumer } from '../consumer.js';
 import { isRetryable, LockLost, NotFound } from '../errors.js';
 import type { Delivery } from '../mailbox.js';
-import { POLL_MS, type Poll } from '../receiver.js';
-import { abortable, settlesWithin, type Signals } from '../waiting.js';
+import { POLL_MS, type Receiver } from '../receiver.js';
+import { onAbort, settlesWithin, throwIfAborted, type Signals } from '../waiting.js';
 import { warn } from '../warn.js';
 import { Handling, pause, reasonOf, type Worker } from './handling.js';
 import type { Handler, RunSettings } from './options.js';
@@ -17,125 +17,139 @@ import { StatusReporter } from './status.js';
 const OVERDUE_MS = 2_000;
 /** How long a stopping run waits for the calls that settle its last messages. */
 const LAST_CALLS_MS = 2_000;
-
-/** The mailbox operations that a run needs. */
-export interface Source {
-  name: string;
-  connection: Connection;
-  receive(poll: Poll): Promise<Delivery[]>;
-  /** Releases a message without counting a delivery. It also works while the store is closing. */
-  release(delivery: Delivery): Promise<void>;
-}
+/** A handler that is still running after at most this long is supervised. */
+const SUPERVISE_AFTER_MS = 10;
+/** After this long with all handlers busy, a run tells the store that it is still there. */
+const STAND_BY_AFTER_MS = 400;
 
 export class Runner {
-  readonly #source: Source;
-  readonly #settings: RunSettings;
   readonly #worker: Worker;
   readonly #status: StatusReporter;
   /** The shutdown begins when any of these aborts. */
   readonly #stops: Signals;
-  readonly #interrupting = new AbortController();
   readonly #ended = new AbortController();
-  /** One promise per in-flight message, which resolves when the message is settled. */
-  readonly #unsettled = new Set<Promise<void>>();
-  /** How many messages are unsettled or have a running handler. A handler cannot be killed, so it may outlive its timeout. */
-  #busy = 0;
+  /** The messages that are unsettled or have a running handler. A handler cannot be killed, so it may outlive its timeout. */
+  readonly #busy = new Set<Handling>();
+  #isStopping = false;
+  #supervisor: ReturnType<typeof setTimeout> | undefined;
   #wake: (() => void) | undefined;
 
-  constructor(source: Source, handler: Handler, settings: RunSettings) {
-    const { closing } = source.connection;
-    this.#source = source;
-    this.#settings = settings;
-    this.#status = new StatusReporter(source.name, settings.onStatus);
+  constructor(receiver: Receiver, consumer: Consumer, handler: Handler, settings: RunSettings) {
+    const { closing } = receiver.connection;
+    this.#worker = { receiver, consumer, handler, settings, ends: [this.#ended.signal, closing] };
+    this.#status = new StatusReporter(receiver.mailbox, settings.onStatus);
     this.#stops = settings.signal ? [settings.signal, closing] : [closing];
-    this.#worker = {
-      source,
-      handler,
-      settings,
-      interrupts: [this.#interrupting.signal, closing],
-      ends: [this.#ended.signal, closing],
-    };
   }
 
   async run(): Promise<void> {
+    const listeners = [
+      onAbort(this.#stops, () => this.#stop()),
+      onAbort([this.#worker.receiver.connection.closing], (reason) => this.#interrupt(reason)),
+    ];
     this.#status.enter('starting');
     try {
       await this.#consume();
     } catch (error) {
-      if (!this.#isStopped) throw error;
+      if (!this.#isStopping) throw error;
     } finally {
       await this.#shutDown();
+      for (const stopListening of listeners) stopListening();
       this.#status.enter('ended');
     }
   }
 
-  get #isStopped(): boolean {
-    return this.#stops.some(({ aborted }) => aborted);
+  get #free(): number {
+    return this.#worker.settings.concurrency - this.#busy.size;
   }
 
   async #consume(): Promise<never> {
     let hasConnected = false;
     for (;;) {
-      await this.#waitForFreeHandler();
+      for (let delivery; this.#free > 0 && (delivery = this.#take());) void this.#handleFrom(delivery);
+      throwIfAborted(this.#stops);
+      if (this.#free === 0) {
+        await this.#waitForFreeHandler();
+        continue;
+      }
       // At startup and after an error, poll without waiting, to learn at once whether the store is reachable.
       const waitMs = hasConnected && !this.#status.isDegraded ? POLL_MS : 0;
       try {
-        for (const delivery of await this.#receive(waitMs)) this.#start(delivery);
+        await this.#receive(waitMs);
         hasConnected = true;
         this.#status.enter('connected');
       } catch (error) {
         // A non-retryable error at startup indicates a bug or missing permissions, so it is thrown. A later one may be
         // fixed while the run waits.
-        if (this.#isStopped || isLoss(error) || !(hasConnected || isRetryable(error))) throw error;
+        if (this.#isStopping || isLoss(error) || !(hasConnected || isRetryable(error))) throw error;
         this.#status.degrade(reasonOf(error));
         await pause(this.#stops);
       }
     }
   }
 
+  /** Meanwhile requests must still find the run. */
   async #waitForFreeHandler(): Promise<void> {
-    while (this.#busy >= this.#settings.concurrency) {
-      if (this.#unsettled.size === 0) {
+    const freed = new Promise<void>((resolve) => (this.#wake = resolve));
+    while (!(await settlesWithin(freed, STAND_BY_AFTER_MS))) {
+      if (this.#busy.values().every(({ isSettled }) => isSettled)) {
         this.#status.degrade('all handlers are still running after their timeout; let them end with their signal');
+      } else {
+        // The next receive reports an error that lasts.
+        await Promise.race([freed, this.#worker.receiver.standBy(this.#stops).catch(() => undefined)]);
       }
-      await abortable(this.#stops, () => new Promise<void>((resolve) => (this.#wake = resolve)));
     }
   }
 
-  async #receive(waitMs: number): Promise<Delivery[]> {
-    const maxMessages = this.#settings.concurrency - this.#busy;
-    const receiving = this.#source.receive({ maxMessages, waitMs, signals: this.#stops });
+  async #receive(waitMs: number): Promise<void> {
+    const receiving = this.#worker.consumer.refill({ wanted: this.#free, waitMs, signals: this.#stops });
     const isOverdue = !(await settlesWithin(receiving, waitMs + OVERDUE_MS));
     if (isOverdue && !this.#status.isDegraded) this.#status.degrade('the store does not respond');
     return receiving;
   }
 
-  #start(delivery: Delivery): void {
-    const handling = new Handling(this.#worker, delivery);
-    const settling = this.#source.connection.track(handling.run());
-    this.#unsettled.add(settling);
-    this.#busy += 1;
-    void this.#freeAfter(handling, settling);
+  #take(): Delivery | undefined {
+    return this.#isStopping ? undefined : this.#worker.consumer.take();
   }
 
-  async #freeAfter(handling: Handling, settling: Promise<void>): Promise<void> {
-    await settling;
-    this.#unsettled.delete(settling);
-    if (handling.isHandlerRunning) {
-      this.#wake?.();
-      await handling.handlerEnded();
+  /** Handles this message, and then one prefetched message after the other. */
+  async #handleFrom(first: Delivery): Promise<void> {
+    for (let delivery: Delivery | undefined = first; delivery; delivery = this.#take()) {
+      const handling = new Handling(this.#worker, delivery);
+      this.#busy.add(handling);
+      this.#supervisor ??= setTimeout(() => this.#superviseAll(), SUPERVISE_AFTER_MS);
+      await handling.run();
+      this.#busy.delete(handling);
     }
-    this.#busy -= 1;
     this.#wake?.();
   }
 
+  #superviseAll(): void {
+    this.#supervisor = undefined;
+    for (const handling of this.#busy) handling.supervise();
+  }
+
+  #stop(): void {
+    this.#isStopping = true;
+    this.#wake?.();
+  }
+
+  #interrupt(reason: unknown): void {
+    for (const handling of this.#busy) handling.interrupt(reason);
+  }
+
   async #shutDown(): Promise<void> {
-    const settling = Promise.all(this.#unsettled);
-    await settlesWithin(settling, this.#settings.shutdownTimeoutMs);
-    this.#interrupting.abort(new DOMException('the run has ended', 'AbortError'));
-    if (!(await settlesWithin(settling, LAST_CALLS_MS))) {
-      warn(`mailbox ${this.#source.name}: the store does not respond, so the last messages may be delivered again`);
+    const { receiver, consumer, settings } = this.#worker;
+    this.#stop();
+    consumer.endBatch();
+    const settling = Promise.all(Array.from(this.#busy, (handling) => handling.settled()));
+    await settlesWithin(settling, settings.shutdownTimeoutMs);
+    this.#interrupt(new DOMException('the run has ended', 'AbortError'));
+    const notSettled = `mailbox ${receiver.mailbox}: the last messages may be delivered again`;
+    const closing = consumer.close().catch((error: unknown) => warn(notSettled, error));
+    if (!(await settlesWithin(Promise.all([settling, closing]), LAST_CALLS_MS))) {
+      warn(`${notSettled}, since the store does not respond`);
     }
+    clearTimeout(this.#supervisor);
     this.#ended.abort();
   }
 }

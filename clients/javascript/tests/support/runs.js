@@ -43,6 +43,17 @@ export function captureWarnings() {
   return () => spy.mock.calls.map(([, text]) => text).join('\n');
 }
 
+/** Records the round trips of a store from now on, each with the name of its `method` and its `request`. */
+export function recordCalls({ _storageBackend: backend }) {
+  const calls = [];
+  const call = backend.call.bind(backend);
+  vi.spyOn(backend, 'call').mockImplementation((method, request, ...rest) => {
+    calls.push({ method: method.name, request });
+    return call(method, request, ...rest);
+  });
+  return calls;
+}
+
 /** A promise for a handler to wait on, and `open` to resolve it. */
 export function gate() {
   let open;

@@ -70,13 +70,28 @@ type failure struct {
 // sender makes one attempt at an endpoint.
 type sender func(ctx context.Context, to *endpoint) *Error
 
+func (c *Client) checkSettings(ctx context.Context) error {
+	if c.invalid == nil && ctx == nil {
+		return invalid("context", "must not be nil")
+	}
+	return c.invalid
+}
+
+// checkCall returns the error with which any call would fail before its first attempt, or nil.
+func (c *Client) checkCall(ctx context.Context) error {
+	if err := c.checkSettings(ctx); err != nil {
+		return err
+	}
+	if err := c.interruption(ctx); err != nil {
+		return err
+	}
+	return nil
+}
+
 // newCall starts a call with budget as its timeout. The caller must cancel it when done.
 func (c *Client) newCall(ctx context.Context, method *method, budget time.Duration) (*call, error) {
-	if c.invalid != nil {
-		return nil, c.invalid
-	}
-	if ctx == nil {
-		return nil, invalid("context", "must not be nil")
+	if err := c.checkSettings(ctx); err != nil {
+		return nil, err
 	}
 	// FromOutgoingContext returns a copy. Credentials in it are meant for some other server.
 	headers, _ := metadata.FromOutgoingContext(ctx)
@@ -90,10 +105,11 @@ func (c *Client) newCall(ctx context.Context, method *method, budget time.Durati
 		headers.Set("meshstore-fence-bin", string(fence))
 	}
 	if c.transaction != nil {
-		if c.transaction.hasEnded() {
-			return nil, errTransactionEnded()
+		id, err := c.transaction.openID()
+		if err != nil {
+			return nil, err
 		}
-		headers.Set("meshstore-transaction", c.transaction.id)
+		headers.Set("meshstore-transaction", id)
 	}
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < budget {
 		budget = time.Until(deadline)
@@ -397,14 +413,14 @@ func doubled(duration time.Duration, times int, most time.Duration) time.Duratio
 	return clamp(duration, 0, most)
 }
 
-func clamp(duration, least, most time.Duration) time.Duration {
+func clamp[T int | ~int64](value, least, most T) T {
 	switch {
-	case duration < least:
+	case value < least:
 		return least
-	case duration > most:
+	case value > most:
 		return most
 	}
-	return duration
+	return value
 }
 
 // fallbackIDs is a counter for IDs generated when the system's random source is unavailable.

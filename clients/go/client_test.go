@@ -255,7 +255,7 @@ func TestAFailedWritePreventsTheCommit(t *testing.T) {
 	_, client := single(t)
 	ctx := Context(t)
 	for part, fail := range map[string]func(tx *meshstore.Client) error{
-		"key":     func(tx *meshstore.Client) error { return ErrorOf(tx.State().Put(ctx, "", nil)) },
+		"key":     func(tx *meshstore.Client) error { return ErrorOf(tx.State().Delete(ctx, "")) },
 		"as JSON": func(tx *meshstore.Client) error { return ErrorOf(tx.Routes().PutJSON(ctx, "r", math.NaN())) },
 		"1 MiB": func(tx *meshstore.Client) error {
 			return ErrorOf(tx.StoreMessage(ctx, meshstore.Message{ID: "m", From: "a", To: "b", Content: make([]byte, 2<<20)}))

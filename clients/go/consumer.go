@@ -1,8 +1,15 @@
+// The loop that receives and acknowledges in batches, for runners and for programs that take one message at a time.
+//
+// The next batch is requested only when the previous one is used up, and the request carries the acknowledgements. So a suspected
+// poison message, which the node sends alone, is never held together with prefetched messages. A batch is due shortly after its
+// arrival: then the rest of it is released, so that a slow handler does not withhold messages from other consumers.
+
 package meshstore
 
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "meshstore/meshstorev1"
@@ -12,23 +19,27 @@ const (
 	defaultPrefetch = 64
 	// maxHold is the longest time for which a consumer buffers a prefetched message or defers an acknowledgement.
 	maxHold = 250 * time.Millisecond
-	// flushDelay gives a slow handler time to request its next message, so that its acknowledgement can be sent with that call.
-	flushDelay = 10 * time.Millisecond
+	// flushDelay is how long an acknowledgement waits for others, if no request for a batch is about to carry it.
+	flushDelay = time.Millisecond
+	// maxGrowth is how many times larger than the previous one a batch can be.
+	maxGrowth = 8
 )
 
 // Consumer hands out the messages of a mailbox one at a time, but claims and acknowledges them in batches. It is meant for one
 // handler: give each goroutine its own. Close it when the handler stops.
 //
-// It prefetches only as many messages as the handler processes in 250 ms, and releases messages that have been buffered for longer.
+// It prefetches only as many messages as the handler finishes in about 100 ms, and releases those that have waited for 250 ms.
 // Acknowledgements are also deferred for at most 250 ms, so the messages handled just before a crash are redelivered.
 type Consumer struct {
 	mailbox  *Mailbox
 	prefetch int
+	// persists is set if a call is repeated throughout an outage. A runner reports the outage instead, and then calls again.
+	persists bool
 	ending   *ending
 	// unregister removes the consumer from the cleanups of its client and engine.
 	unregister []func()
-	// receiving is held during Receive, and flushing during the calls that empty acknowledged and unseen.
-	receiving, flushing semaphore
+	// receiving is held during Receive, or by the runner.
+	receiving semaphore
 
 	mu sync.Mutex
 	// window is the number of messages that the next call requests.
@@ -36,21 +47,31 @@ type Consumer struct {
 	// batch is nil while the consumer waits for messages.
 	batch *batch
 	// acknowledged holds the claims that are waiting to be acknowledged in the store, and unseen the claims waiting to be released.
-	acknowledged, unseen []*pb.Claim
+	acknowledged, unseen claimQueue
 	flushScheduled       bool
 	lost                 int
 }
 
 // batch is the messages of one response.
 type batch struct {
-	// buffer holds the messages that have not been handed out yet.
-	buffer []*pb.Delivery
-	// isFull is set if the response filled the window.
-	isFull bool
-	// timer releases the rest of the batch when due is reached.
+	// buffer holds the messages that have not been handed out yet, without large content.
+	buffer []*Delivery
+	size   int
+	// finished counts the messages with which the handler is done. Being handed out says nothing if a runner has several handlers.
+	finished atomic.Int64
+	// isFull is set if the response had as many messages as were requested.
+	isFull  bool
+	arrived time.Time
+	// hold is how long after its arrival the batch is due. Then timer gives it up.
+	hold    time.Duration
 	timer   *time.Timer
-	due     time.Time
 	givenUp bool
+}
+
+type claimQueue struct {
+	claims []*pb.Claim
+	// draining is held during the calls that empty the queue.
+	draining semaphore
 }
 
 // Consumer returns a consumer that claims up to prefetch messages at a time, at most 1,000. 0 selects the default of 64.
@@ -58,11 +79,13 @@ func (m *Mailbox) Consumer(prefetch int) (*Consumer, error) {
 	if prefetch < 0 || prefetch > maxBatch {
 		return nil, invalid("prefetch", "must be from 1 to %d, or 0 for the default, is %d", maxBatch, prefetch)
 	}
-	if prefetch == 0 {
-		prefetch = defaultPrefetch
-	}
+	return m.newConsumer(orDefault(prefetch, defaultPrefetch), true), nil
+}
+
+func (m *Mailbox) newConsumer(prefetch int, persists bool) *Consumer {
 	c := &Consumer{
-		mailbox: m, prefetch: prefetch, window: 1, ending: newEnding(m.life()), receiving: newSemaphore(), flushing: newSemaphore(),
+		mailbox: m, prefetch: prefetch, persists: persists, window: 1, ending: newEnding(m.life()), receiving: newSemaphore(),
+		acknowledged: claimQueue{draining: newSemaphore()}, unseen: claimQueue{draining: newSemaphore()},
 	}
 	owners := []*cleanups{&m.client.cleanups}
 	if m.engine != nil {
@@ -76,7 +99,7 @@ func (m *Mailbox) Consumer(prefetch int) (*Consumer, error) {
 			c.unregister = append(c.unregister, remove)
 		}
 	}
-	return c, nil
+	return c
 }
 
 // Receive returns the next message. It waits for one until the context ends, even while the cluster is unreachable.
@@ -108,17 +131,21 @@ func (c *Consumer) Receive(ctx context.Context) (*Delivery, error) {
 }
 
 // Ack deletes the message with the next call that the consumer makes, within 250 ms. It does not wait for that call, so a lost
-// claim is not reported as an error; see Lost. For an effect that must happen exactly once, use Delivery.Ack with ops.
+// claim is not reported as an error; see Lost. For an effect that must happen exactly once, use Delivery.Transact.
 func (c *Consumer) Ack(delivery *Delivery) error {
 	if delivery.check() != nil || delivery.mailbox.name != c.mailbox.name {
 		return invalid("delivery", "must have been received from the mailbox %s", c.mailbox.name)
 	}
+	return c.acknowledge(delivery)
+}
+
+func (c *Consumer) acknowledge(delivery *Delivery) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err := c.err(); err != nil {
 		return err
 	}
-	c.acknowledged = append(c.acknowledged, delivery.claim())
+	c.acknowledged.claims = append(c.acknowledged.claims, delivery.claim())
 	if c.batch == nil || c.batch.givenUp {
 		c.scheduleFlush()
 	}
@@ -134,17 +161,17 @@ func (c *Consumer) Lost() int {
 
 // Close sends the deferred acknowledgements, and releases the prefetched messages. A blocked Receive returns ErrClosed. If Close
 // fails, it can be called again. Closing the client or the engine also closes its consumers.
-func (c *Consumer) Close() error {
+func (c *Consumer) Close() error { return c.close(c.mailbox.client.life) }
+
+func (c *Consumer) close(ctx context.Context) error {
 	c.ending.end(errorf(ErrClosed, "the consumer of %s is closed", c.mailbox.name))
 	c.receiving.acquire(context.Background())
 	defer c.receiving.release()
+	c.giveUp()
+	err := c.flush(ctx)
 	c.mu.Lock()
-	c.giveUpBatch()
-	unregister := c.unregister
-	c.mu.Unlock()
-
-	err := c.flush()
-	for _, remove := range unregister {
+	defer c.mu.Unlock()
+	for _, remove := range c.unregister {
 		remove()
 	}
 	return c.mailbox.engine.explain(err)
@@ -155,153 +182,186 @@ func (c *Consumer) err() error { return c.mailbox.engine.explain(c.ending.err())
 
 // next returns nil if no message has arrived yet, or the next one was deleted since it was claimed.
 func (c *Consumer) next(ctx context.Context) (*Delivery, error) {
-	claimed := c.takeBuffered()
-	if claimed != nil && claimed.Message.GetLarge() == nil {
-		return c.mailbox.delivery(ctx, claimed)
+	delivery := c.takeAsFinished()
+	if delivery != nil && !delivery.isLarge() {
+		return delivery, nil
 	}
-	waiting, cancel := joinContexts(ctx, c.ending.life)
+	ctx, cancel := joinContexts(ctx, c.ending.life)
 	defer cancel()
-	if claimed == nil {
-		var err error
-		if claimed, err = c.refill(waiting); claimed == nil {
+	if delivery == nil {
+		began := time.Now()
+		if _, err := c.fill(ctx, demand{messages: 1, wait: receiveWait}); err != nil {
 			return nil, err
 		}
+		if delivery = c.takeAsFinished(); delivery == nil {
+			pauseAfterEmptyResponse(ctx, began)
+			return nil, nil
+		}
 	}
-	var delivery *Delivery
-	err := retryWhileUnavailable(waiting, func() (err error) {
-		delivery, err = c.mailbox.delivery(waiting, claimed)
+	var found bool
+	err := retryWhileUnavailable(ctx, func() (err error) {
+		found, err = delivery.fetchContent(ctx)
 		return err
 	})
 	if err != nil {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.unseen = append(c.unseen, claimOf(claimed))
-		c.giveUpBatch()
-		c.scheduleFlush()
+		c.giveUp(delivery.claim())
 	}
-	return delivery, err
+	if !found {
+		return nil, err
+	}
+	return delivery, nil
 }
 
-// takeBuffered returns the next message of the batch. If there is none, it ends the batch and adapts the window.
-func (c *Consumer) takeBuffered() *pb.Delivery {
+// takeAsFinished is take for a single handler, which is done with the message when it asks for the next batch.
+func (c *Consumer) takeAsFinished() *Delivery {
+	delivery, from := c.take()
+	if delivery != nil {
+		from.finished.Add(1)
+	}
+	return delivery
+}
+
+// take returns the next prefetched message and its batch, or nil.
+func (c *Consumer) take() (*Delivery, *batch) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	current := c.batch
-	if current == nil {
-		return nil
+	if !c.hasBuffered() {
+		return nil, nil
 	}
-	// The timer may be late, as after the process was suspended.
-	if time.Now().After(current.due) {
-		c.giveUpBatch()
-	}
-	if len(current.buffer) > 0 {
-		claimed := current.buffer[0]
-		current.buffer = current.buffer[1:]
-		return claimed
-	}
-
-	current.timer.Stop()
-	c.batch = nil
-	if current.givenUp {
-		c.window = (c.window + 1) / 2
-	} else if current.isFull {
-		c.window *= 2
-	}
-	if c.window > c.prefetch {
-		c.window = c.prefetch
-	}
-	return nil
+	delivery := c.batch.buffer[0]
+	c.batch.buffer = c.batch.buffer[1:]
+	return delivery, c.batch
 }
 
-// refill sends the deferred acknowledgements, waits a while for a batch, and returns its first message, if there is one.
-func (c *Consumer) refill(ctx context.Context) (*pb.Delivery, error) {
-	began := time.Now()
-	var response *pb.ConsumeResponse
-	// Release first, so that later messages do not overtake the released ones.
-	err := retryWhileUnavailable(ctx, func() error { return c.flushUnseen(ctx) })
-	if err == nil {
-		response, err = c.consume(ctx)
+// hasBuffered reports whether a prefetched message can be handed out. The caller holds mu.
+func (c *Consumer) hasBuffered() bool {
+	// The timer may be late, as after the process was suspended.
+	if c.batch != nil && (time.Since(c.batch.arrived) > c.batch.hold || c.ending.life.Err() != nil) {
+		c.giveUpBatch()
 	}
-	if err != nil {
-		c.mu.Lock()
-		defer c.mu.Unlock()
+	return c.batch != nil && len(c.batch.buffer) > 0
+}
+
+// demand is what a caller of fill asks for.
+type demand struct {
+	// messages is how many it can handle at once. More may be prefetched.
+	messages int
+	wait     time.Duration
+	// diverts selects messages that are not buffered, and whose claims the caller gets instead. It may be nil.
+	diverts func(*Delivery) bool
+}
+
+// fill makes one call for the next batch, unless a message is prefetched. The caller holds receiving.
+func (c *Consumer) fill(ctx context.Context, wanted demand) (diverted []*pb.Claim, _ error) {
+	c.mu.Lock()
+	if c.hasBuffered() {
+		c.mu.Unlock()
+		return nil, nil
+	}
+	c.endBatch()
+	limit := clamp(c.window, wanted.messages, maxBatch)
+	c.mu.Unlock()
+
+	claimed, err := c.consume(ctx, limit, wanted.wait)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(claimed) == 0 {
 		c.scheduleFlush()
 		return nil, err
 	}
-	if len(response.Deliveries) == 0 {
-		pauseAfterEmptyResponse(ctx, began)
-		return nil, nil
+	begun := &batch{size: len(claimed), isFull: len(claimed) == limit, arrived: time.Now()}
+	for _, delivery := range convertAll(claimed, c.mailbox.newDelivery) {
+		if wanted.diverts != nil && wanted.diverts(delivery) {
+			diverted = append(diverted, delivery.claim())
+			begun.finished.Add(1)
+		} else {
+			begun.buffer = append(begun.buffer, delivery)
+		}
 	}
-	c.beginBatch(response.Deliveries)
-	return response.Deliveries[0], nil
+	begun.hold = clamp(fromMillis(claimed[0].ClaimMs)/3, 0, maxHold)
+	begun.timer = time.AfterFunc(begun.hold, func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if c.batch == begun {
+			c.giveUpBatch()
+		}
+	})
+	c.batch = begun
+	return diverted, nil
 }
 
-func (c *Consumer) consume(ctx context.Context) (*pb.ConsumeResponse, error) {
+// consume sends the deferred acknowledgements, and waits for up to limit messages.
+func (c *Consumer) consume(ctx context.Context, limit int, wait time.Duration) ([]*pb.Delivery, error) {
 	m := c.mailbox
 	claim, err := toMillis("claim", m.claim)
 	if err != nil {
 		return nil, err
 	}
 	c.mu.Lock()
-	call := receiveCall{id: randomID(), limit: c.window}
-	acknowledged := takeClaims(&c.acknowledged)
+	request := &pb.ConsumeRequest{
+		Mailbox: m.name, Acknowledge: c.acknowledged.take(), MaxMessages: uint32(limit), WaitMs: uint64(wait.Milliseconds()),
+		ClaimMs: claim, Lease: m.lease, RequestId: randomID(), Prefetch: true,
+	}
 	c.scheduleFlush()
 	c.mu.Unlock()
 
-	request := &pb.ConsumeRequest{
-		Mailbox: m.name, Acknowledge: acknowledged, MaxMessages: uint32(call.limit), WaitMs: uint64(receiveWait.Milliseconds()),
-		ClaimMs: claim, Lease: m.lease, RequestId: call.id,
-	}
-	mailboxes := pb.NewMailboxClient(m.client.withTimeToWait(receiveWait))
 	var response *pb.ConsumeResponse
-	err = m.releaseOnFailure(ctx, call, func() error {
-		return retryWhileUnavailable(ctx, func() (err error) {
-			response, err = mailboxes.Consume(ctx, request)
-			return err
-		})
+	err = m.claimOrRelease(ctx, request.RequestId, c.persists, func() (err error) {
+		// Release first, so that later messages do not overtake the released ones.
+		if err = c.flushUnseen(ctx); err == nil {
+			response, err = pb.NewMailboxClient(m.client.withTimeToWait(wait)).Consume(ctx, request)
+		}
+		return err
 	})
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.lost += len(response.GetLost())
 	if err != nil {
 		// The acknowledgements may have arrived, but sending them twice is harmless.
-		c.acknowledged = append(c.acknowledged, acknowledged...)
+		c.acknowledged.claims = append(c.acknowledged.claims, request.Acknowledge...)
 	}
-	return response, err
+	return response.GetDeliveries(), err
 }
 
-// beginBatch buffers all messages but the first, which is handed out at once.
-func (c *Consumer) beginBatch(claimed []*pb.Delivery) {
+// endBatch adapts the window to the handler's speed, so that the next batch takes well under its hold time. The window grows only
+// after a full batch. The caller holds mu.
+func (c *Consumer) endBatch() {
+	ended := c.batch
+	if ended == nil {
+		return
+	}
+	ended.timer.Stop()
+	c.batch = nil
+	largest := c.window
+	if ended.isFull {
+		largest = clamp(ended.size*maxGrowth, 1, c.prefetch)
+	}
+	target := ended.hold * 2 / 5
+	affordable := ended.finished.Load() * int64(target) / int64(time.Since(ended.arrived)+1)
+	c.window = int(clamp(affordable, 1, int64(largest)))
+}
+
+// giveUp releases the prefetched messages and those of these claims, and sends the acknowledgements, all in the background.
+func (c *Consumer) giveUp(claims ...*pb.Claim) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	hold := clamp(fromMillis(claimed[0].ClaimMs)/2, 0, maxHold)
-	begun := &batch{buffer: claimed[1:], isFull: len(claimed) >= c.window, due: time.Now().Add(hold)}
-	begun.timer = time.AfterFunc(hold, func() {
-		c.mu.Lock()
-		isCurrent := c.batch == begun
-		if isCurrent {
-			c.giveUpBatch()
-		}
-		c.mu.Unlock()
-		if isCurrent {
-			c.flushInBackground()
-		}
-	})
-	c.batch = begun
+	c.unseen.claims = append(c.unseen.claims, claims...)
+	c.giveUpBatch()
 }
 
-// giveUpBatch marks the rest of the buffer to be released. The caller holds mu.
+// giveUpBatch is giveUp for a caller that holds mu.
 func (c *Consumer) giveUpBatch() {
 	if current := c.batch; current != nil {
 		current.timer.Stop()
-		c.unseen = append(c.unseen, convertAll(current.buffer, claimOf)...)
+		c.unseen.claims = append(c.unseen.claims, convertAll(current.buffer, (*Delivery).claim)...)
 		current.buffer, current.givenUp = nil, true
 	}
+	c.scheduleFlush()
 }
 
 // scheduleFlush makes sure that the pending claims are sent soon, even if Receive is never called again. The caller holds mu.
 func (c *Consumer) scheduleFlush() {
-	if c.flushScheduled || len(c.acknowledged)+len(c.unseen) == 0 {
+	if c.flushScheduled || len(c.acknowledged.claims)+len(c.unseen.claims) == 0 || c.err() != nil {
 		return
 	}
 	c.flushScheduled = true
@@ -309,28 +369,20 @@ func (c *Consumer) scheduleFlush() {
 		c.mu.Lock()
 		c.flushScheduled = false
 		c.mu.Unlock()
-		c.flushInBackground()
+		// The next Receive or Close sends the same claims, and reports a permanent error.
+		_ = retryWhileUnavailable(c.ending.life, func() error { return c.flush(c.ending.life) })
 	})
 }
 
-// flushInBackground flushes, retrying during an outage. It ignores a permanent error: the next Receive or Close sends the same
-// claims, and reports it.
-func (c *Consumer) flushInBackground() {
-	if c.err() == nil {
-		_ = retryWhileUnavailable(c.ending.life, c.flush)
-	}
-}
-
 // flush sends all pending acknowledgements and releases.
-func (c *Consumer) flush() error {
-	life := c.mailbox.client.life
-	err := c.flushAcknowledged(life)
+func (c *Consumer) flush(ctx context.Context) error {
+	err := c.flushAcknowledged(ctx)
 	if err == nil {
-		return c.flushUnseen(life)
+		return c.flushUnseen(ctx)
 	}
 	if !asError(err).retryable() {
 		// The release may still work. The first error is the more important one.
-		_ = c.flushUnseen(life)
+		_ = c.flushUnseen(ctx)
 	}
 	return err
 }
@@ -347,46 +399,43 @@ func (c *Consumer) flushAcknowledged(ctx context.Context) error {
 }
 
 func (c *Consumer) flushUnseen(ctx context.Context) error {
-	return c.drain(ctx, &c.unseen, func(claims []*pb.Claim) error {
-		_, err := pb.NewMailboxClient(c.mailbox.client).Release(ctx, &pb.ReleaseClaimsRequest{Mailbox: c.mailbox.name, Claims: claims})
-		return err
-	})
+	return c.drain(ctx, &c.unseen, func(claims []*pb.Claim) error { return c.mailbox.release(ctx, claims) })
 }
 
 // drain sends the claims of a queue until it is empty. The claims of a failed call stay in the queue.
-func (c *Consumer) drain(ctx context.Context, queue *[]*pb.Claim, send func([]*pb.Claim) error) error {
-	if !c.flushing.acquire(ctx) {
+func (c *Consumer) drain(ctx context.Context, queue *claimQueue, send func([]*pb.Claim) error) error {
+	if !queue.draining.acquire(ctx) {
 		return c.mailbox.client.interruption(ctx)
 	}
-	defer c.flushing.release()
+	defer queue.draining.release()
 	for {
 		c.mu.Lock()
-		claims := takeClaims(queue)
+		claims := queue.take()
 		c.mu.Unlock()
 		if len(claims) == 0 {
 			return nil
 		}
 		if err := send(claims); err != nil {
 			c.mu.Lock()
-			*queue = append(*queue, claims...)
+			queue.claims = append(queue.claims, claims...)
 			c.mu.Unlock()
 			return err
 		}
 	}
 }
 
-// takeClaims removes as many claims from the front of a queue as fit into one request: at most maxBatch, all for distinct messages.
-func takeClaims(queue *[]*pb.Claim) []*pb.Claim {
+// take removes as many claims from the front as fit into one request: at most maxBatch, all for distinct messages.
+func (q *claimQueue) take() []*pb.Claim {
 	var taken []*pb.Claim
 	ids := map[string]bool{}
-	for _, claim := range *queue {
+	for _, claim := range q.claims {
 		if len(taken) == maxBatch || ids[claim.Id] {
 			break
 		}
 		ids[claim.Id] = true
 		taken = append(taken, claim)
 	}
-	*queue = (*queue)[len(taken):]
+	q.claims = q.claims[len(taken):]
 	return taken
 }
 

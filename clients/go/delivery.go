@@ -2,12 +2,15 @@ package meshstore
 
 import (
 	"context"
+	"errors"
 	"hash/crc32"
 	"regexp"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
 
 	pb "meshstore/meshstorev1"
 )
@@ -24,21 +27,59 @@ type Delivery struct {
 	Message
 	// Count is how many times the message was delivered, including this delivery.
 	Count int
+	// Attempt is Count without the deliveries that were lost in a prefetched batch, which a handler may never have seen.
+	Attempt int
 	// Arrived is when the message was stored, by the clock of the leader.
 	Arrived time.Time
 
-	mailbox *Mailbox
-	claimed *pb.Delivery
-	// settled is shared by all copies, so that a runner does not settle a message that its handler has already settled.
-	settled *atomic.Bool
+	mailbox  *Mailbox
+	claimed  *pb.Delivery
+	progress *progress
+}
+
+// progress is what the commits of a delivery have achieved. All copies share it, so that a runner knows what its handler has done.
+type progress struct {
+	isSettled atomic.Bool
+	// hasConflict is set if the latest commit has lost a race.
+	hasConflict atomic.Bool
+
+	mu sync.Mutex
+	// conditions holds only the preconditions of the latest commit that failed.
+	conditions *pb.CommitMailRequest
+}
+
+// recordFailure notes whether a failed commit has lost a race. If the same conditions fail twice in a row, that is no race.
+func (p *progress) recordFailure(request *pb.CommitMailRequest, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	conditions := &pb.CommitMailRequest{Preconditions: request.Preconditions}
+	p.hasConflict.Store(errors.Is(err, ErrConditionFailed) && !proto.Equal(conditions, p.conditions))
+	p.conditions = conditions
+}
+
+// clone returns a copy whose fields and headers can be changed.
+func (d *Delivery) clone() *Delivery {
+	cloned := *d
+	if d.Envelope.Headers != nil {
+		cloned.Envelope.Headers = make(map[string]string, len(d.Envelope.Headers))
+		for name, value := range d.Envelope.Headers {
+			cloned.Envelope.Headers[name] = value
+		}
+	}
+	return &cloned
 }
 
 // fetchContent reads large content. It returns false if that fails, or the message was overwritten or deleted since it was claimed.
 func (d *Delivery) fetchContent(ctx context.Context) (found bool, _ error) {
+	if !d.isLarge() {
+		return true, nil
+	}
 	message, found, err := d.mailbox.client.withContent(ctx, storedMessage(d.claimed.Message, d.claimed.Envelope, d.claimed.Version))
 	d.Content = message.Content
 	return found, err
 }
+
+func (d *Delivery) isLarge() bool { return d.claimed.Message.GetLarge() != nil }
 
 // Service returns the service to which the message was sent, or "".
 func (d *Delivery) Service() string { return d.Envelope.Headers[serviceHeader] }
@@ -53,18 +94,19 @@ func (d *Delivery) Reply(ctx context.Context, content []byte, ops ...Op) error {
 	if err := d.check(); err != nil {
 		return err
 	}
-	if d.Envelope.ReplyTo == "" {
-		return invalid("ReplyTo", "is not set, so the sender of the message %s expects no reply", d.ID)
-	}
 	return d.Ack(ctx, append([]Op{d.replyOp(content, nil)}, ops...)...)
 }
 
 func (d *Delivery) replyOp(content []byte, headers map[string]string) Op {
+	if d.Envelope.ReplyTo == "" {
+		return Op{err: invalid("ReplyTo", "is not set, so the sender of the message %s expects no reply", d.ID)}
+	}
 	envelope := Envelope{CorrelationID: d.Envelope.CorrelationID, Headers: headers}
 	return SendOp(Message{From: d.mailbox.name, To: d.Envelope.ReplyTo, Content: content, Envelope: envelope})
 }
 
 // Ack deletes the message, and applies the ops in the same transaction, so that they take effect exactly once. See Mailbox.Ack.
+// For reads, documents and namespaces, use Transact.
 func (d *Delivery) Ack(ctx context.Context, ops ...Op) error {
 	if err := d.check(); err != nil {
 		return err
@@ -152,7 +194,7 @@ func (d *Delivery) nack(ctx context.Context, request *pb.NackRequest) error {
 	request.Mailbox, request.Claims = d.mailbox.name, []*pb.Claim{d.claim()}
 	_, err := pb.NewMailboxClient(d.mailbox.client).Nack(d.TraceContext(ctx), request)
 	if err == nil {
-		d.settled.Store(true)
+		d.progress.isSettled.Store(true)
 	}
 	return d.mailbox.engine.explain(err)
 }
@@ -187,10 +229,8 @@ func (d *Delivery) TraceContext(ctx context.Context) context.Context {
 	return ctx
 }
 
-func (d *Delivery) claim() *pb.Claim { return claimOf(d.claimed) }
-
-func claimOf(claimed *pb.Delivery) *pb.Claim {
-	return &pb.Claim{Id: claimed.Message.GetId(), Token: claimed.Token}
+func (d *Delivery) claim() *pb.Claim {
+	return &pb.Claim{Id: d.claimed.Message.GetId(), Token: d.claimed.Token}
 }
 
 func (d *Delivery) check() error {

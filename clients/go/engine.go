@@ -250,9 +250,14 @@ func (e *Engine) Receive(ctx context.Context) (*Delivery, error) { return e.mail
 
 // Send puts a message from this node into the mailbox of another; see Client.Send. If the receiver is the name of a node of
 // this mesh, that node gets it. Name a node of another mesh as MESH/NAME.
-func (e *Engine) Send(ctx context.Context, to string, content []byte) (Receipt, error) {
-	receipt, err := e.client.Send(ctx, Message{From: e.address, To: to, Content: content})
-	return receipt, e.explain(err)
+func (e *Engine) Send(ctx context.Context, to string, content []byte, options ...SendOption) (Receipt, error) {
+	return e.mailbox.Send(ctx, to, content, options...)
+}
+
+// Route sends a message hop by hop to a node; see Mailbox.Route. It starts in this node's mailbox, so your loop must relay it
+// towards its Envelope.Destination, like other mail in transit.
+func (e *Engine) Route(ctx context.Context, destination string, content []byte, ttl time.Duration, options ...SendOption) (Receipt, error) {
+	return e.mailbox.Route(ctx, destination, content, ttl, options...)
 }
 
 // SendOnce is Send with a deduplication key; see Client.SendOnce.
@@ -262,8 +267,8 @@ func (e *Engine) SendOnce(ctx context.Context, key, to string, content []byte) (
 }
 
 // SendOp is Send as a part of an acknowledgement.
-func (e *Engine) SendOp(to string, content []byte) Op {
-	return e.inMesh(SendOp(Message{From: e.address, To: to, Content: content}))
+func (e *Engine) SendOp(to string, content []byte, options ...SendOption) Op {
+	return e.inMesh(SendOp(e.mailbox.addressed(to, content, options)))
 }
 
 // SendMail is Send with an envelope and delivery options; see Client.Send. An empty From is this node.
@@ -289,9 +294,8 @@ func (e *Engine) inMesh(op Op) Op {
 }
 
 // Publish publishes a message from this node; see Client.Publish.
-func (e *Engine) Publish(ctx context.Context, subject string, content []byte) (Receipt, error) {
-	receipt, err := e.client.Publish(ctx, e.address, subject, content)
-	return receipt, e.explain(err)
+func (e *Engine) Publish(ctx context.Context, subject string, content []byte, options ...SendOption) (Receipt, error) {
+	return e.mailbox.Publish(ctx, subject, content, options...)
 }
 
 // Subscribe subscribes the engine's mailbox to a subject for as long as the node is present; see Mailbox.Subscribe.
@@ -300,16 +304,18 @@ func (e *Engine) Subscribe(ctx context.Context, subject string, options Subscrib
 }
 
 // Request sends a request directly to a node of this mesh, and waits for the reply; see Mailbox.Request.
-func (e *Engine) Request(ctx context.Context, to string, content []byte, timeout time.Duration) (Reply, error) {
-	return e.mailbox.Request(ctx, to, content, timeout)
+func (e *Engine) Request(ctx context.Context, to string, content []byte, timeout time.Duration, options ...SendOption) (Reply, error) {
+	return e.mailbox.Request(ctx, to, content, timeout, options...)
 }
 
 // RequestService is like Request, for the nearest instance of a service. Errors: ErrNotFound if it has none.
-func (e *Engine) RequestService(ctx context.Context, service string, content []byte, timeout time.Duration) (Reply, error) {
+func (e *Engine) RequestService(
+	ctx context.Context, service string, content []byte, timeout time.Duration, options ...SendOption,
+) (Reply, error) {
 	if err := checkServiceName(service); err != nil {
 		return Reply{}, err
 	}
-	return e.mailbox.request(ctx, &pb.RequestReplyRequest{Service: service, Content: content}, timeout)
+	return e.Request(ctx, service, content, timeout, append([]SendOption{ToService()}, options...)...)
 }
 
 // SaveState replaces the node's state with a value in JSON of up to 56 KiB. It is deleted when the presence ends.

@@ -38,6 +38,11 @@ func (c *Client) Invoke(ctx context.Context, path string, request, response any,
 }
 
 func (c *Client) invoke(ctx context.Context, method *method, request, response proto.Message, options []grpc.CallOption) error {
+	if c.transaction != nil {
+		if isDone, err := c.invokeInBatch(ctx, method, request, response, options); isDone || err != nil {
+			return err
+		}
+	}
 	call, err := c.newCall(ctx, method, c.deadline)
 	if err != nil {
 		return err
@@ -68,9 +73,8 @@ func (c *Client) invoke(ctx context.Context, method *method, request, response p
 		return err
 	}
 
-	if err := proto.Unmarshal(encoded, response); err != nil {
-		return &Error{Kind: ErrUnexpected, Message: fmt.Sprintf("the answer to %s cannot be read: %v", method.name, err),
-			MayHaveApplied: method.writes}
+	if err := decodeResponse(method, encoded, response); err != nil {
+		return err
 	}
 	if leader, ok := field(response.ProtoReflect(), "leader_id", protoreflect.Uint64Kind); ok && method.needsLeader {
 		c.cluster.setLeaderID(leader.Uint())
@@ -81,11 +85,16 @@ func (c *Client) invoke(ctx context.Context, method *method, request, response p
 	return nil
 }
 
-// encode returns the bytes of a request with the client's read mode, and sets the call's routing.
-func (c *call) encode(request proto.Message) ([]byte, error) {
-	request = withRequestID(request)
-	message := request.ProtoReflect()
-	if _, ok := field(message, "attempt", protoreflect.MessageKind); ok {
+func decodeResponse(method *method, encoded []byte, response proto.Message) error {
+	if err := proto.Unmarshal(encoded, response); err != nil {
+		return &Error{Kind: ErrUnexpected, Message: fmt.Sprintf("the answer to %s cannot be read: %v", method.name, err),
+			MayHaveApplied: method.writes}
+	}
+	return nil
+}
+
+func encodeRequest(request proto.Message) ([]byte, error) {
+	if _, ok := field(request.ProtoReflect(), "attempt", protoreflect.MessageKind); ok {
 		return nil, invalid("attempt", "leave it empty, since the client numbers its writes itself")
 	}
 	body, err := proto.Marshal(request)
@@ -95,6 +104,17 @@ func (c *call) encode(request proto.Message) ([]byte, error) {
 	if len(body) > maxRequestBytes {
 		return nil, invalid("request", "must have at most %d bytes, has %d", maxRequestBytes, len(body))
 	}
+	return body, nil
+}
+
+// encode returns the bytes of a request with the client's read mode, and sets the call's routing.
+func (c *call) encode(request proto.Message) ([]byte, error) {
+	request = withRequestID(request)
+	body, err := encodeRequest(request)
+	if err != nil {
+		return nil, err
+	}
+	message := request.ProtoReflect()
 	if cursor := cursorOf(message); cursor != "" {
 		c.preferred = c.client.cursors.owner(cursor)
 	}
@@ -171,6 +191,9 @@ func encodeNumbers(message proto.Message) []byte {
 func (c *Client) NewStream(ctx context.Context, description *grpc.StreamDesc, path string, options ...grpc.CallOption) (grpc.ClientStream, error) {
 	method, err := methodAt(path)
 	if err != nil {
+		return nil, err
+	}
+	if err := c.flushTransaction(ctx); err != nil {
 		return nil, err
 	}
 	call, err := c.newCall(ctx, method, c.deadline)

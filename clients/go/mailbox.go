@@ -2,7 +2,6 @@ package meshstore
 
 import (
 	"context"
-	"sync/atomic"
 	"time"
 
 	pb "meshstore/meshstorev1"
@@ -84,35 +83,23 @@ func (m *Mailbox) receive(ctx context.Context, limit int, wait time.Duration) ([
 	if limit < 1 || limit > maxBatch {
 		return nil, invalid("limit", "must be from 1 to %d, is %d", maxBatch, limit)
 	}
-	call := receiveCall{id: randomID(), limit: limit}
-	var deliveries []*Delivery
-	attempt := func() error {
-		claimed, err := m.claimNext(ctx, call, wait)
-		if err == nil {
-			deliveries, err = m.deliveries(ctx, claimed)
-		}
-		return err
-	}
-	err := m.releaseOnFailure(ctx, call, func() error {
-		if wait == 0 {
-			return attempt()
-		}
-		return retryWhileUnavailable(ctx, attempt)
-	})
-	return deliveries, err
-}
-
-// claimNext claims messages, and leaves large content in the store. The caller wraps it in releaseOnFailure.
-func (m *Mailbox) claimNext(ctx context.Context, call receiveCall, wait time.Duration) ([]*pb.Delivery, error) {
 	claim, err := toMillis("claim", m.claim)
 	if err != nil {
 		return nil, err
 	}
-	response, err := pb.NewMailboxClient(m.client.withTimeToWait(wait)).Receive(ctx, &pb.ReceiveRequest{
-		Mailbox: m.name, MaxMessages: uint32(call.limit), WaitMs: uint64(wait.Milliseconds()), ClaimMs: claim, Lease: m.lease,
-		RequestId: call.id,
+	request := &pb.ReceiveRequest{
+		Mailbox: m.name, MaxMessages: uint32(limit), WaitMs: uint64(wait.Milliseconds()), ClaimMs: claim, Lease: m.lease,
+		RequestId: randomID(),
+	}
+	var deliveries []*Delivery
+	err = m.claimOrRelease(ctx, request.RequestId, wait > 0, func() error {
+		response, err := pb.NewMailboxClient(m.client.withTimeToWait(wait)).Receive(ctx, request)
+		if err == nil {
+			deliveries, err = m.deliveries(ctx, response.Deliveries)
+		}
+		return err
 	})
-	return response.GetDeliveries(), err
+	return deliveries, err
 }
 
 // retryWhileUnavailable repeats a call beyond the client's deadline, until it succeeds, fails permanently, or the context ends.
@@ -131,34 +118,27 @@ func pauseAfterEmptyResponse(ctx context.Context, began time.Time) {
 	sleep(ctx, firstBackoff-time.Since(began))
 }
 
+// deliveries fetches large content. It leaves out a message that was overwritten or deleted since, which has ended its claim.
 func (m *Mailbox) deliveries(ctx context.Context, claimed []*pb.Delivery) ([]*Delivery, error) {
 	var deliveries []*Delivery
-	for _, each := range claimed {
-		delivery, err := m.delivery(ctx, each)
+	for _, delivery := range convertAll(claimed, m.newDelivery) {
+		found, err := delivery.fetchContent(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if delivery != nil {
+		if found {
 			deliveries = append(deliveries, delivery)
 		}
 	}
 	return deliveries, nil
 }
 
-// delivery fetches large content. It returns nil if the message was overwritten or deleted since, which has ended the claim.
-func (m *Mailbox) delivery(ctx context.Context, claimed *pb.Delivery) (*Delivery, error) {
-	delivery := m.newDelivery(claimed)
-	if found, err := delivery.fetchContent(ctx); !found {
-		return nil, err
-	}
-	return delivery, nil
-}
-
 // newDelivery returns a delivery without fetching large content.
 func (m *Mailbox) newDelivery(claimed *pb.Delivery) *Delivery {
 	return &Delivery{
-		Message: messageFrom(claimed.Message, claimed.Envelope), Count: int(claimed.DeliveryCount),
-		Arrived: versionFrom(claimed.Version).Updated, mailbox: m, claimed: claimed, settled: &atomic.Bool{},
+		Message: messageFrom(claimed.Message, claimed.Envelope),
+		Count:   int(claimed.DeliveryCount), Attempt: int(claimed.DeliveryCount) - int(claimed.ExcusedDeliveries),
+		Arrived: versionFrom(claimed.Version).Updated, mailbox: m, claimed: claimed, progress: &progress{},
 	}
 }
 
@@ -166,26 +146,33 @@ func (m *Mailbox) newDelivery(claimed *pb.Delivery) *Delivery {
 //
 // Errors, after which nothing is changed: ErrClaimLost; ErrConditionFailed and ErrFull, after which the messages stay claimed.
 func (m *Mailbox) Ack(ctx context.Context, deliveries []*Delivery, ops ...Op) error {
-	var claims []*pb.Claim
+	request, err := m.ackRequest(ctx, deliveries, ops)
+	if err != nil {
+		return m.client.failedWrite(err)
+	}
+	if _, err := m.client.commit(ctx, request); err != nil {
+		for _, delivery := range deliveries {
+			delivery.progress.recordFailure(request, err)
+		}
+		return m.engine.explain(err)
+	}
+	m.client.markSettled(deliveries)
+	return nil
+}
+
+func (m *Mailbox) ackRequest(ctx context.Context, deliveries []*Delivery, ops []Op) (*pb.CommitMailRequest, error) {
 	for _, delivery := range deliveries {
 		if delivery.check() != nil || delivery.mailbox.name != m.name {
-			return invalid("deliveries", "all must have been received from the mailbox %s", m.name)
+			return nil, invalid("deliveries", "all must have been received from the mailbox %s", m.name)
 		}
-		claims = append(claims, delivery.claim())
 	}
 	sorted, err := m.client.sortOps(ctx, ops)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	request := sorted.commitRequest()
-	request.Mailbox, request.Claims = m.name, claims
-	if _, err := m.client.commit(ctx, request); err != nil {
-		return m.engine.explain(err)
-	}
-	for _, delivery := range deliveries {
-		delivery.settled.Store(true)
-	}
-	return nil
+	request.Mailbox, request.Claims = m.name, convertAll(deliveries, (*Delivery).claim)
+	return request, nil
 }
 
 // route forwards or parks the messages of an engine that are for other nodes: the claimed messages and, with includeReady, the next

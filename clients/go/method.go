@@ -22,6 +22,8 @@ type method struct {
 	writes bool
 	// takesFence is set if the call changes stored data.
 	takesFence bool
+	// isTransactional is set if the call can be part of a transaction.
+	isTransactional bool
 	// waits is set if the call waits for an event.
 	waits bool
 	// mayRunLong is set if an attempt continues for as long as its node is responsive. A long query would never finish if it kept
@@ -48,14 +50,16 @@ func methodAt(path string) (*method, error) {
 	options, _ := proto.GetExtension(descriptor.Options(), pb.E_Call).(*pb.CallOptions)
 	leader := options.GetLeader()
 	described := &method{
-		path:        path,
-		name:        name,
-		request:     descriptor.Input(),
-		needsLeader: leader,
-		writes:      leader && !options.GetRepeatable(),
-		takesFence:  leader && options.GetNeeds() >= pb.CallOptions_WRITE,
-		waits:       options.GetWaits(),
-		mayRunLong:  !leader || options.GetWaits() || descriptor.IsStreamingClient() || writesByFilter[name],
+		path:            path,
+		name:            name,
+		request:         descriptor.Input(),
+		needsLeader:     leader,
+		writes:          leader && !options.GetRepeatable(),
+		takesFence:      leader && options.GetNeeds() >= pb.CallOptions_WRITE,
+		isTransactional: options.GetTransaction(),
+		waits:           options.GetWaits(),
+		mayRunLong: !leader || options.GetWaits() || descriptor.IsStreamingClient() || writesByFilter[name] ||
+			name == "Transactions/Batch",
 	}
 	methods.Store(path, described)
 	return described, nil

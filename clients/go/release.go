@@ -11,24 +11,26 @@ import (
 // releaseTimeout is how long the client tries to release the claims of a failed receive. By then most claims have expired.
 const releaseTimeout = 30 * time.Second
 
-// receiveCall identifies a Receive or Consume call. A retry with the same id gets the messages that an earlier attempt has claimed.
-type receiveCall struct {
-	id    uint64
-	limit int
-}
-
-// releaseOnFailure runs receive. If that fails, or the client is closed meanwhile, any messages that the call claimed are released
-// in the background, so that other consumers need not wait for the claims to expire.
-func (m *Mailbox) releaseOnFailure(ctx context.Context, call receiveCall, receive func() error) error {
+// claimOrRelease runs receive, a Receive or Consume call with this request id. If it persists, it repeats the call while the cluster is
+// unavailable, and so gets the messages that an earlier attempt has claimed.
+//
+// If it fails, or the client is closed meanwhile, any messages that the call claimed are released in the background, so that other
+// consumers need not wait for the claims to expire.
+func (m *Mailbox) claimOrRelease(ctx context.Context, requestID uint64, persists bool, receive func() error) error {
 	if err := m.client.interruption(ctx); err != nil {
 		return err
 	}
-	release := func() { m.releaseCall(call) }
+	release := func() { m.releaseCall(requestID) }
 	forget, ok := m.client.cleanups.add(release)
 	if !ok {
 		return errClientClosed()
 	}
-	err := receive()
+	var err error
+	if persists {
+		err = retryWhileUnavailable(ctx, receive)
+	} else {
+		err = receive()
+	}
 	if err == nil || errors.Is(err, ErrInvalidArgument) {
 		forget()
 		return err
@@ -40,10 +42,16 @@ func (m *Mailbox) releaseOnFailure(ctx context.Context, call receiveCall, receiv
 	return err
 }
 
-func (m *Mailbox) releaseCall(call receiveCall) {
+// release returns messages to the queue without counting their deliveries. It works after their engine has ended, too.
+func (m *Mailbox) release(ctx context.Context, claims []*pb.Claim) error {
+	_, err := pb.NewMailboxClient(m.client.withoutFence()).Release(ctx, &pb.ReleaseClaimsRequest{Mailbox: m.name, Claims: claims})
+	return err
+}
+
+func (m *Mailbox) releaseCall(requestID uint64) {
 	// Claims can be released after their engine has ended, so there is no fence.
 	client := m.client.plain().WithDeadline(releaseTimeout)
 	client.only = m.client.only
 	// A claim that cannot be released expires, so the error can be ignored.
-	_, _ = pb.NewMailboxClient(client).Release(client.life, &pb.ReleaseClaimsRequest{Mailbox: m.name, RequestId: call.id})
+	_, _ = pb.NewMailboxClient(client).Release(client.life, &pb.ReleaseClaimsRequest{Mailbox: m.name, RequestId: requestID})
 }

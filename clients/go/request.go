@@ -36,12 +36,7 @@ type Reply struct {
 // Errors: ErrNotFound if nobody consumes the receiver's mailbox; ErrRefused if the handler has failed; context.DeadlineExceeded. After
 // a timeout the request is no longer delivered, and unless the error matches ErrUnknownOutcome, no handler has committed changes for it, or
 // ever will. If the context ends first, the outcome is unknown.
-func (m *Mailbox) Request(ctx context.Context, to string, content []byte, timeout time.Duration) (Reply, error) {
-	return m.request(ctx, &pb.RequestReplyRequest{To: to, Content: content}, timeout)
-}
-
-// request fills in the remaining fields of a request whose receiver and content are set, and sends it.
-func (m *Mailbox) request(ctx context.Context, request *pb.RequestReplyRequest, timeout time.Duration) (Reply, error) {
+func (m *Mailbox) Request(ctx context.Context, to string, content []byte, timeout time.Duration, options ...SendOption) (Reply, error) {
 	if ctx == nil {
 		return Reply{}, invalid("context", "must not be nil")
 	}
@@ -54,8 +49,10 @@ func (m *Mailbox) request(ctx context.Context, request *pb.RequestReplyRequest, 
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = clamp(time.Until(deadline), time.Millisecond, timeout)
 	}
-	request.From, request.Mesh = m.name, m.client.mesh
-	request.RequestId = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, randomID()), randomID())
+	request, err := m.newRequest(m.addressed(to, content, options))
+	if err != nil {
+		return Reply{}, err
+	}
 	receiver := request.To
 	if request.Service != "" {
 		receiver = "the service " + request.Service
@@ -87,6 +84,18 @@ func (m *Mailbox) request(ctx context.Context, request *pb.RequestReplyRequest, 
 		return Reply{}, refused
 	}
 	return Reply{From: response.From, Content: response.Content, Headers: response.Headers}, nil
+}
+
+func (m *Mailbox) newRequest(message Message) (*pb.RequestReplyRequest, error) {
+	converted, err := message.proto()
+	if err != nil {
+		return nil, err
+	}
+	return &pb.RequestReplyRequest{
+		RequestId: binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, randomID()), randomID()),
+		From:      m.name, To: message.To, Service: message.Service, Mesh: m.client.mesh,
+		Content: message.Content, Envelope: converted.Envelope, DedupKey: message.DedupKey,
+	}, nil
 }
 
 // awaitOutcome repeats the call until the request is no longer pending.

@@ -2,7 +2,7 @@
 //
 // A run consists of these loops, of which a mailbox runner has only the first two:
 //
-//	run_dispatch.go      claims messages for the free handlers, and has mail for other nodes routed
+//	run_dispatch.go      receives messages for the free handlers through a Consumer, and has mail for other nodes routed
 //	run_handling.go      one for each message: extends its claim, and settles it
 //	run_membership.go    joins, renews, and joins again
 //	run_declarations.go  writes the links, services, state and subscriptions that the program has set

@@ -1,5 +1,7 @@
-// Claims as many messages as there are free handlers, and starts their handling. Nothing is prefetched, so a message never waits
-// behind a slow handler while another consumer is idle.
+// Receives messages for the free handlers through a prefetching Consumer, and has mail for other nodes routed.
+//
+// A handler that has finished takes the next prefetched message itself. So the dispatcher works once for each batch, not for each
+// message.
 
 package meshstore
 
@@ -11,20 +13,25 @@ import (
 	pb "meshstore/meshstorev1"
 )
 
-// How often mail for other nodes is forwarded while all handlers are busy. The interval doubles each time there is no such mail.
 const (
+	// runnerPrefetch is the most messages in a batch, unless more handlers are free.
+	runnerPrefetch = 256
+	// How often mail for other nodes is forwarded while all handlers are busy. The interval doubles each time there is no such mail.
 	minTransitInterval = 100 * time.Millisecond
 	maxTransitInterval = time.Second
+	// standByAfter is how long all handlers are busy before a runner tells the store that it is still there.
+	standByAfter = 400 * time.Millisecond
 )
 
 type dispatcher struct {
 	worker worker
-	// handlerLife ends at the shutdown timeout, and settlementLife when the run gives up its last calls.
-	handlerLife, settlementLife      context.Context
+	// cancelHandlers ends the worker's handlerLife, and cancelSettlement its settlementLife.
 	cancelHandlers, cancelSettlement context.CancelFunc
-	// busy counts the messages that are being handled. They outlive the presence under which they were claimed.
+	// consumer is that of the latest presence, or nil.
+	consumer *Consumer
+	// busy counts the goroutines that handle messages. They outlive the presence under which those were claimed.
 	busy int
-	// finished receives an item whenever the handling of a message completes.
+	// finished receives an item whenever one of them ends.
 	finished        chan struct{}
 	transitInterval time.Duration
 }
@@ -32,13 +39,23 @@ type dispatcher struct {
 // newDispatcher returns a dispatcher whose handlers get the values of the context. The caller must finish it.
 func newDispatcher(ctx context.Context, worker worker) *dispatcher {
 	d := &dispatcher{worker: worker, finished: make(chan struct{}, worker.options.Concurrency), transitInterval: minTransitInterval}
-	d.handlerLife, d.cancelHandlers = context.WithCancel(withoutCancel{ctx})
-	d.settlementLife, d.cancelSettlement = context.WithCancel(context.Background())
+	d.worker.handlerLife, d.cancelHandlers = context.WithCancel(withoutCancel{ctx})
+	d.worker.settlementLife, d.cancelSettlement = context.WithCancel(context.Background())
 	return d
 }
 
 // consume consumes a mailbox until the context ends. If its fence, lease, engine or client ends first, it returns that error.
 func (d *dispatcher) consume(ctx context.Context, mailbox *Mailbox) error {
+	if d.consumer != nil {
+		// Its claims have ended with its presence, so it has nothing to send.
+		_ = d.consumer.close(d.consumer.ending.life)
+	}
+	d.consumer = mailbox.newConsumer(runnerPrefetch, false)
+	// If the client closes the consumer, that waits until the call in flight has returned its acknowledgements.
+	d.consumer.receiving.acquire(context.Background())
+	defer d.consumer.receiving.release()
+	ctx, cancel := joinContexts(ctx, d.consumer.ending.life)
+	defer cancel()
 	// The first call, and the first after an error, does not wait for messages, so that it confirms at once that the store is
 	// reachable.
 	var wait time.Duration
@@ -54,7 +71,7 @@ func (d *dispatcher) consume(ctx context.Context, mailbox *Mailbox) error {
 			d.worker.fail(ctx, receiving, err)
 		}
 	}
-	return nil
+	return d.consumer.err()
 }
 
 func (d *dispatcher) step(ctx context.Context, mailbox *Mailbox, wait time.Duration) error {
@@ -62,21 +79,28 @@ func (d *dispatcher) step(ctx context.Context, mailbox *Mailbox, wait time.Durat
 		<-d.finished
 	}
 	free := d.worker.options.Concurrency - d.busy
-	if free == 0 {
+	switch {
+	case free == 0 && d.worker.forwards:
 		return d.forwardWhileBusy(ctx, mailbox)
+	case free == 0:
+		return d.standByWhileBusy(ctx, mailbox)
 	}
-	claimed, err := d.claim(ctx, mailbox, free, wait)
-	if err != nil {
+	var transit []*pb.Claim
+	err := d.worker.monitor(receiving, wait, func() (err error) {
+		transit, err = d.consumer.fill(ctx, demand{messages: free, wait: wait, diverts: d.worker.bypassesHandler})
 		return err
+	})
+	if err != nil {
+		return mailbox.engine.explain(err)
 	}
 	d.worker.succeed(receiving)
-	var transit []*pb.Claim
-	for _, each := range claimed {
-		if delivery := mailbox.newDelivery(each); d.worker.forwards && d.worker.isTransit(delivery) {
-			transit = append(transit, delivery.claim())
-		} else {
-			d.start(delivery)
+	for ; free > 0; free-- {
+		delivery, from := d.consumer.take()
+		if delivery == nil {
+			break
 		}
+		d.busy++
+		go d.work(d.consumer, delivery, from)
 	}
 	if len(transit) == 0 {
 		return nil
@@ -87,28 +111,54 @@ func (d *dispatcher) step(ctx context.Context, mailbox *Mailbox, wait time.Durat
 	})
 }
 
-func (d *dispatcher) claim(ctx context.Context, mailbox *Mailbox, limit int, wait time.Duration) (claimed []*pb.Delivery, _ error) {
-	call := receiveCall{id: randomID(), limit: limit}
-	err := d.worker.monitor(receiving, wait, func() error {
-		return mailbox.releaseOnFailure(ctx, call, func() (err error) {
-			claimed, err = mailbox.claimNext(ctx, call, wait)
-			return err
-		})
-	})
-	return claimed, mailbox.engine.explain(err)
+// work handles a message, and further ones for as long as some are prefetched.
+func (d *dispatcher) work(consumer *Consumer, delivery *Delivery, from *batch) {
+	// Deferred, since a handler may call runtime.Goexit.
+	defer func() { d.finished <- struct{}{} }()
+	for ; delivery != nil; delivery, from = consumer.take() {
+		d.worker.handle(consumer, delivery)
+		from.finished.Add(1)
+		if d.worker.isEnding() {
+			return
+		}
+	}
 }
 
-func (d *dispatcher) start(delivery *Delivery) {
-	d.busy++
-	go func() {
-		d.worker.handle(d.handlerLife, d.settlementLife, delivery)
-		d.finished <- struct{}{}
-	}()
+// standByWhileBusy waits for a free handler. If that takes long, it keeps a call open that receives nothing, so that requests still
+// find a consumer.
+func (d *dispatcher) standByWhileBusy(ctx context.Context, mailbox *Mailbox) error {
+	if d.awaitBusy(ctx, d.busy-1, standByAfter) {
+		return nil
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	failure := make(chan error, 1)
+	go func() { failure <- d.standBy(ctx, mailbox) }()
+	select {
+	case <-d.finished:
+		d.busy--
+		return nil
+	case err := <-failure:
+		return mailbox.engine.explain(err)
+	}
+}
+
+// standBy returns only with an error.
+func (d *dispatcher) standBy(ctx context.Context, mailbox *Mailbox) error {
+	request := &pb.ConsumeRequest{Mailbox: mailbox.name, WaitMs: uint64(receiveWait.Milliseconds())}
+	for {
+		began := time.Now()
+		if _, err := pb.NewMailboxClient(mailbox.client.withTimeToWait(receiveWait)).Consume(ctx, request); err != nil {
+			return err
+		}
+		d.worker.succeed(receiving)
+		pauseAfterEmptyResponse(ctx, began)
+	}
 }
 
 // forwardWhileBusy waits a moment for a free handler. If there is none, it forwards the mail for other nodes without claiming it.
 func (d *dispatcher) forwardWhileBusy(ctx context.Context, mailbox *Mailbox) error {
-	if d.awaitBusy(ctx, d.busy-1, d.transitInterval) || !d.worker.forwards {
+	if d.awaitBusy(ctx, d.busy-1, d.transitInterval) {
 		return nil
 	}
 	hasRouted, err := mailbox.route(ctx, nil, true)
@@ -138,13 +188,24 @@ func (d *dispatcher) awaitBusy(ctx context.Context, most int, timeout time.Durat
 	return true
 }
 
-// finish waits for the handlers during shutdown, and cancels those that take too long.
+// finish releases the prefetched messages of a stopping run, waits for its handlers, and sends their acknowledgements. It cancels the
+// handlers that take too long.
 func (d *dispatcher) finish() {
 	defer d.cancelSettlement()
+	defer d.cancelHandlers()
+	if d.consumer == nil {
+		return
+	}
+	d.consumer.giveUp()
 	d.awaitBusy(d.worker.client.life, 0, d.worker.options.ShutdownTimeout)
 	d.cancelHandlers()
 	if !d.awaitBusy(context.Background(), 0, farewellTimeout) {
 		d.worker.options.warnf("the run ends with messages in hand: a handler ignores its context, or the store does not respond")
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), farewellTimeout)
+	defer cancel()
+	if err := d.consumer.close(ctx); err != nil {
+		d.worker.options.warnf("the last messages will be delivered again: %v", err)
 	}
 }
 

@@ -190,29 +190,33 @@ func (r *EngineRunner) Presence(ctx context.Context) (Presence, error) {
 }
 
 // Send puts a message directly into the mailbox of a node; see Engine.Send.
-func (r *EngineRunner) Send(ctx context.Context, to string, content []byte) (Receipt, error) {
-	return whenPresent(ctx, r, func(engine *Engine) (Receipt, error) { return engine.Send(ctx, to, content) })
+func (r *EngineRunner) Send(ctx context.Context, to string, content []byte, options ...SendOption) (Receipt, error) {
+	return whenPresent(ctx, r, func(engine *Engine) (Receipt, error) { return engine.Send(ctx, to, content, options...) })
 }
 
 // SendToService puts a message of up to 1 MiB directly into the mailbox of the nearest instance of a service.
 //
 // Errors: ErrNotFound if the service has no instance.
-func (r *EngineRunner) SendToService(ctx context.Context, service string, content []byte) (Receipt, error) {
+func (r *EngineRunner) SendToService(ctx context.Context, service string, content []byte, options ...SendOption) (Receipt, error) {
 	if err := checkServiceName(service); err != nil {
 		return Receipt{}, err
 	}
-	return r.SendMail(ctx, Message{Service: service, Content: content})
+	return r.Send(ctx, service, content, append([]SendOption{ToService()}, options...)...)
 }
 
-// Route sends a message of up to 1 MiB hop by hop to a node. The message waits for a path until its TTL expires, or indefinitely if
-// the TTL is 0.
-func (r *EngineRunner) Route(ctx context.Context, destination string, content []byte, ttl time.Duration) (Receipt, error) {
+// Route sends a message hop by hop to a node; see Mailbox.Route.
+func (r *EngineRunner) Route(
+	ctx context.Context, destination string, content []byte, ttl time.Duration, options ...SendOption,
+) (Receipt, error) {
 	if destination == "" {
-		return Receipt{}, invalid("destination", "must be the name of a node")
+		return Receipt{}, invalid("destination", "must be the name of a node or a service")
 	}
-	return whenPresent(ctx, r, func(engine *Engine) (Receipt, error) {
-		return engine.SendMail(ctx, Message{To: engine.address, Content: content, Envelope: Envelope{Destination: destination}, TTL: ttl})
-	})
+	return whenPresent(ctx, r, func(engine *Engine) (Receipt, error) { return engine.Route(ctx, destination, content, ttl, options...) })
+}
+
+// Publish publishes a message from this node; see Client.Publish.
+func (r *EngineRunner) Publish(ctx context.Context, subject string, content []byte, options ...SendOption) (Receipt, error) {
+	return whenPresent(ctx, r, func(engine *Engine) (Receipt, error) { return engine.Publish(ctx, subject, content, options...) })
 }
 
 // SendMail sends or publishes a message with an envelope and delivery options; see Engine.SendMail.
@@ -221,13 +225,19 @@ func (r *EngineRunner) SendMail(ctx context.Context, mail Message, ops ...Op) (R
 }
 
 // Request sends a request directly to a node, and waits for the reply; see Mailbox.Request.
-func (r *EngineRunner) Request(ctx context.Context, to string, content []byte, timeout time.Duration) (Reply, error) {
-	return whenPresent(ctx, r, func(engine *Engine) (Reply, error) { return engine.Request(ctx, to, content, timeout) })
+func (r *EngineRunner) Request(
+	ctx context.Context, to string, content []byte, timeout time.Duration, options ...SendOption,
+) (Reply, error) {
+	return whenPresent(ctx, r, func(engine *Engine) (Reply, error) { return engine.Request(ctx, to, content, timeout, options...) })
 }
 
 // RequestService is like Request, for the nearest instance of a service. Errors: ErrNotFound if it has none.
-func (r *EngineRunner) RequestService(ctx context.Context, service string, content []byte, timeout time.Duration) (Reply, error) {
-	return whenPresent(ctx, r, func(engine *Engine) (Reply, error) { return engine.RequestService(ctx, service, content, timeout) })
+func (r *EngineRunner) RequestService(
+	ctx context.Context, service string, content []byte, timeout time.Duration, options ...SendOption,
+) (Reply, error) {
+	return whenPresent(ctx, r, func(engine *Engine) (Reply, error) {
+		return engine.RequestService(ctx, service, content, timeout, options...)
+	})
 }
 
 // Paths returns the shortest paths from this node, computed locally. The result is an immutable snapshot, so call Paths again for

@@ -1,4 +1,6 @@
 // The handling of one message: runs the handler, keeps the claim alive meanwhile, and settles the message by the result.
+//
+// A handler that returns quickly needs no further goroutine, and leaves its acknowledgement with the consumer.
 
 package meshstore
 
@@ -8,15 +10,27 @@ import (
 	"fmt"
 	"runtime/debug"
 	"strings"
+	"sync"
+	"time"
 
 	pb "meshstore/meshstorev1"
 )
 
-// maxNameBytes is the length of the longest name of a node, and of the longest reason of a dead letter.
-const maxNameBytes = 255
+const (
+	// maxNameBytes is the length of the longest name of a node, and of the longest reason of a dead letter.
+	maxNameBytes = 255
+	// superviseAfter is how long a message is handled before a goroutine supervises that.
+	superviseAfter = 10 * time.Millisecond
+	// A handler is repeated at once after immediateRepeats conflicts, and after a random pause from then on.
+	immediateRepeats = 2
+	maxConflictPause = 100 * time.Millisecond
+)
 
 // Handler handles one message. Returning nil acknowledges it, unless the handler has settled it with a method of the delivery. After an
 // error or a panic the message is retried, and finally becomes a dead letter. A request is not retried: its sender gets the error.
+//
+// A conflict is no failed attempt: the handler is called again at once, within the same HandlerTimeout. That is so after
+// ErrTransactionAborted and ErrConflict, and after an acknowledgement whose conditions fail, unless the same ones have failed before.
 //
 // The context has the values of the one given to Run, and the message's trace. It ends at the HandlerTimeout or the
 // ShutdownTimeout. The handler's result is then ignored and the message is given back, but the handler counts against the
@@ -67,6 +81,8 @@ type worker struct {
 	node string
 	// forwards is set if mail for other nodes bypasses the handler.
 	forwards bool
+	// handlerLife ends at the shutdown timeout, and settlementLife when the run gives up its last calls.
+	handlerLife, settlementLife context.Context
 }
 
 // isTransit reports whether a message is for another node.
@@ -74,35 +90,26 @@ func (w worker) isTransit(delivery *Delivery) bool {
 	return w.node != "" && !contains([]string{"", w.node, delivery.mailbox.name}, delivery.Envelope.Destination)
 }
 
-// handle returns when the message is settled, and the handler has returned.
-func (w worker) handle(handlerLife, settlementLife context.Context, delivery *Delivery) {
-	// The handler may change its delivery at any time, so the runner keeps a copy, without the headers map, which both would share.
-	kept := *delivery
-	kept.Envelope.Headers = nil
-	claimLife, endClaim := context.WithCancel(delivery.TraceContext(settlementLife))
-	go keepClaim(claimLife, &kept)
+func (w worker) bypassesHandler(delivery *Delivery) bool { return w.forwards && w.isTransit(delivery) }
 
-	ctx, cancel := context.WithTimeout(delivery.TraceContext(handlerLife), w.options.HandlerTimeout)
+// handle returns when the message is settled, and the handler has returned.
+func (w worker) handle(consumer *Consumer, delivery *Delivery) {
+	ctx, cancel := context.WithTimeout(delivery.TraceContext(w.handlerLife), w.options.HandlerTimeout)
 	defer cancel()
-	var returned verdict
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		w.call(ctx, delivery, &returned)
-	}()
+	// The first verdict counts: the handler's, or else that of the supervisor.
+	var once sync.Once
+	settle := func(result verdict) { once.Do(func() { w.settle(consumer, delivery, result) }) }
+	supervisor := time.AfterFunc(superviseAfter, func() {
+		claimLife, endClaim := context.WithCancel(w.settlementLife)
+		defer endClaim()
+		go keepClaim(claimLife, delivery)
+		<-ctx.Done()
+		settle(w.verdictOnCancellation(ctx))
+	})
+	defer supervisor.Stop()
 	var result verdict
-	select {
-	case <-done:
-		result = returned
-	case <-ctx.Done():
-		result = w.verdictOnCancellation(ctx)
-	}
-	if result.kind == failed {
-		w.options.warnf("the handler has failed on attempt %d of the message %q: %q", kept.Count, kept.ID, result.reason)
-	}
-	w.settle(claimLife, &kept, result)
-	endClaim()
-	<-done
+	defer func() { settle(result) }()
+	w.call(ctx, delivery, &result)
 }
 
 // call runs the handler. It stores the verdict, since it does not return if the handler calls runtime.Goexit.
@@ -129,9 +136,10 @@ func (w worker) deliver(ctx context.Context, delivery *Delivery) error {
 		w.options.OnUndeliverable(notice)
 		return nil
 	}
+	whole := *delivery
 	var found bool
 	err := retryThroughOutage(ctx, func() (err error) {
-		found, err = delivery.fetchContent(ctx)
+		found, err = whole.fetchContent(ctx)
 		return err
 	})
 	if err != nil {
@@ -140,7 +148,24 @@ func (w worker) deliver(ctx context.Context, delivery *Delivery) error {
 	if !found {
 		return errors.New("the message was overwritten or deleted before its content was read")
 	}
-	return w.handler(ctx, delivery)
+	return w.repeatOnConflict(ctx, &whole)
+}
+
+// repeatOnConflict calls the handler, and again after each conflict. Each call gets a copy of the delivery, which it may change.
+func (w worker) repeatOnConflict(ctx context.Context, delivery *Delivery) error {
+	for conflicts := 1; ; conflicts++ {
+		err := w.handler(ctx, delivery.clone())
+		hasConflict := delivery.progress.hasConflict.Swap(false) || isConflict(err)
+		if err == nil || !hasConflict || delivery.progress.isSettled.Load() {
+			return err
+		}
+		if conflicts > immediateRepeats {
+			sleep(ctx, spread(doubled(time.Millisecond, conflicts-immediateRepeats-1, maxConflictPause/2)))
+		}
+		if ctx.Err() != nil {
+			return err
+		}
+	}
 }
 
 func (w worker) verdictOnCancellation(ctx context.Context) verdict {
@@ -151,12 +176,15 @@ func (w worker) verdictOnCancellation(ctx context.Context) verdict {
 }
 
 // settle settles a message according to the verdict. It retries through an outage, during which the claim does not expire.
-func (w worker) settle(ctx context.Context, delivery *Delivery, result verdict) {
-	err := retryThroughOutage(ctx, func() error {
-		if delivery.settled.Load() {
+func (w worker) settle(consumer *Consumer, delivery *Delivery, result verdict) {
+	if result.kind == failed {
+		w.options.warnf("the handler has failed on attempt %d of the message %q: %q", delivery.Attempt, delivery.ID, result.reason)
+	}
+	err := retryThroughOutage(w.settlementLife, func() error {
+		if delivery.progress.isSettled.Load() {
 			return nil
 		}
-		return w.trySettle(ctx, delivery, result)
+		return w.trySettle(consumer, delivery, result)
 	})
 	// A claim is also gone after a call that has taken effect, but whose response was lost.
 	if err != nil && !errors.Is(err, ErrClaimLost) {
@@ -164,35 +192,32 @@ func (w worker) settle(ctx context.Context, delivery *Delivery, result verdict) 
 	}
 }
 
-func (w worker) trySettle(ctx context.Context, delivery *Delivery, result verdict) error {
-	mailbox, claims := delivery.mailbox, []*pb.Claim{delivery.claim()}
-	reason := storableReason(result.reason)
+func (w worker) trySettle(consumer *Consumer, delivery *Delivery, result verdict) error {
+	ctx, reason := w.settlementLife, storableReason(result.reason)
 	switch {
 	case result.kind == interrupted:
-		request := &pb.ReleaseClaimsRequest{Mailbox: mailbox.name, Claims: claims}
-		_, err := pb.NewMailboxClient(mailbox.client.withoutFence()).Release(ctx, request)
-		return err
+		return delivery.mailbox.release(ctx, []*pb.Claim{delivery.claim()})
 	case result.kind == handled && w.isTransit(delivery):
-		_, err := mailbox.route(ctx, claims, false)
+		_, err := delivery.mailbox.route(delivery.TraceContext(ctx), []*pb.Claim{delivery.claim()}, false)
 		return err
 	case result.kind == handled && delivery.IsRequest():
 		return delivery.Reply(ctx, nil)
 	case result.kind == handled:
-		return delivery.Ack(ctx)
+		return consumer.acknowledge(delivery)
 	case delivery.IsRequest():
 		// Its sender is waiting, and decides whether to try again.
 		return delivery.Ack(ctx, delivery.replyOp(nil, map[string]string{errorHeader: reason}))
-	case delivery.Count >= w.options.MaxAttempts:
+	case delivery.Attempt >= w.options.MaxAttempts:
 		return delivery.Reject(ctx, reason)
 	default:
-		return delivery.nack(ctx, &pb.NackRequest{DelayMs: uint64(w.options.delayAfter(delivery.Count).Milliseconds()), Reason: reason})
+		return delivery.nack(ctx, &pb.NackRequest{DelayMs: uint64(w.options.delayAfter(delivery.Attempt).Milliseconds()), Reason: reason})
 	}
 }
 
 // keepClaim extends a claim for as long as it exists. A handler is not cancelled for a lost claim.
 func keepClaim(ctx context.Context, delivery *Delivery) {
 	claim := fromMillis(delivery.claimed.ClaimMs)
-	for interval := claim / 3; sleep(ctx, interval) && !delivery.settled.Load(); {
+	for interval := claim / 3; sleep(ctx, interval) && !delivery.progress.isSettled.Load(); {
 		switch err := delivery.Extend(ctx, claim); {
 		case err == nil:
 			interval = claim / 3

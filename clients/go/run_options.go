@@ -17,7 +17,7 @@ const (
 type RunOptions struct {
 	// Concurrency is how many messages are handled at once, at most 1,000. Default: 1.
 	Concurrency int
-	// MaxAttempts makes a message a dead letter if the handler fails on this delivery or a later one. Default: 5.
+	// MaxAttempts makes a message a dead letter if the handler fails on this Delivery.Attempt or a later one. Default: 5.
 	MaxAttempts int
 	// RetryDelay is the delay before the first retry, at most 30 days. It doubles with each further one, up to a minute. Default: 1 s.
 	RetryDelay time.Duration
@@ -74,12 +74,12 @@ func (o RunOptions) resolved() (RunOptions, error) {
 	return o, nil
 }
 
-// delayAfter returns the delay of the retry after the handler has failed on this delivery.
-func (o RunOptions) delayAfter(count int) time.Duration {
+// delayAfter returns the delay of the retry after the handler has failed on this attempt.
+func (o RunOptions) delayAfter(attempt int) time.Duration {
 	if o.RetryDelay > maxRetryDelay {
 		return o.RetryDelay
 	}
-	return doubled(o.RetryDelay, count-1, maxRetryDelay)
+	return doubled(o.RetryDelay, attempt-1, maxRetryDelay)
 }
 
 func (o RunOptions) warnf(format string, arguments ...any) {

@@ -23,13 +23,10 @@ type Subscription struct {
 }
 
 // Publish puts a message of up to 1 MiB into each mailbox that subscribes to the subject. What a node publishes reaches the
-// nodes of another mesh only if the subject begins with MESH/. To publish with an envelope, or together with other changes,
-// set Envelope.Subject for Send or SendOp.
-func (c *Client) Publish(ctx context.Context, from, subject string, content []byte) (Receipt, error) {
-	if subject == "" {
-		return Receipt{}, c.failedWrite(invalid("subject", "must not be empty"))
-	}
-	return c.Send(ctx, Message{From: from, Content: content, Envelope: Envelope{Subject: subject}})
+// nodes of another mesh only if the subject begins with MESH/. To publish together with other changes, set
+// Envelope.Subject for Send or SendOp.
+func (c *Client) Publish(ctx context.Context, from, subject string, content []byte, options ...SendOption) (Receipt, error) {
+	return c.Mailbox(from).Publish(ctx, subject, content, options...)
 }
 
 // Subscribe gives the mailbox a message for each later publication that matches the subject, in which the token * matches any one

@@ -77,7 +77,7 @@ func handle(ctx context.Context, delivery *meshstore.Delivery) error {
 	if service == "" {
 		service = "-"
 	}
-	fmt.Printf("got %s attempt=%d hops=%d service=%s\n", content, delivery.Count, delivery.Envelope.Hops, service)
+	fmt.Printf("got %s attempt=%d hops=%d service=%s\n", content, delivery.Attempt, delivery.Envelope.Hops, service)
 	switch action, argument, found := strings.Cut(content, ":"); {
 	case found && action == "fail":
 		return errors.New(argument)

@@ -26,6 +26,7 @@ from . import (
     _client,
     _connecting,
     _consumer,
+    _delivery_transaction,
     _documents,
     _engine,
     _engine_runner,
@@ -102,6 +103,7 @@ __all__ = [
     "DeleteMany",
     "DeleteOne",
     "Delivery",
+    "DeliveryTransaction",
     "DiscardedMail",
     "DuplicateKey",
     "Engine",
@@ -183,6 +185,7 @@ HeldLock = _locks.HeldLock[Blocking]
 Lease = _locks.Lease[Blocking]
 Mailbox = _mailbox.Mailbox[Blocking]
 Delivery = _mailbox.Delivery[Blocking]
+DeliveryTransaction = _delivery_transaction.DeliveryTransaction[Blocking]
 Consumer = _consumer.Consumer[Blocking]
 Engine = _engine.Engine[Blocking]
 EngineRunner = _engine.EngineRequest[Blocking]

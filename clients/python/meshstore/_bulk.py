@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Generic, Literal, TypeVar, Union
 
 from ._arguments import Seconds, as_list
 from ._link import Fields, Link
 from ._requests import Filter, document_json, filter_json, update_fields
-from ._transactions import transact
+from ._transactions import Attempt, call_all, transact
 from ._typed import Decoder
 from .errors import Error, UnsupportedType, invalid, wrong_type
 
@@ -101,6 +101,10 @@ class _Step:
     fields: Fields
     count: int = 1
 
+    @property
+    def method(self) -> str:
+        return {"insert": "Broker/Insert", "update": "Broker/Update", "delete": "Broker/DeleteDocuments"}[self.kind]
+
 
 async def bulk_write(
     link: Link[Any], target: Fields, model: type | None, requests: Iterable[WriteRequest[Any]], timeout: Seconds
@@ -110,10 +114,13 @@ async def bulk_write(
     if not steps:
         return BulkWriteResult()
     if link.writes is None:
-        outcome = await transact(link, lambda inside: _Execution(inside, target, model).run(steps), timeout)
-        return outcome.result
+
+        async def run(attempt: Attempt[Any]) -> BulkWriteResult:
+            return await _Execution(attempt.begin(), target, model).run(steps, commit=True)
+
+        return await transact(link, run, timeout)
     with link.writes.indivisible():
-        return await _Execution(link, target, model).run(steps)
+        return await _Execution(link, target, model).run(steps, commit=False)
 
 
 def _steps(model: type | None, requests: list[WriteRequest[Any]]) -> list[_Step]:
@@ -168,37 +175,48 @@ class _Execution:
         self._target = target
         self._result = BulkWriteResult()
 
-    async def run(self, steps: list[_Step]) -> BulkWriteResult:
+    async def run(self, steps: list[_Step], *, commit: bool) -> BulkWriteResult:
+        unsent: list[_Step] = []
         for step in steps:
+            if "replacement_json" not in step.fields:
+                unsent.append(step)
+                continue
+            # What is kept of the stored document depends on the preceding steps.
+            await self._send(unsent, commit=False)
             with _naming_requests(step.index, step.count):
-                if step.kind == "insert":
-                    self._result.inserted_ids.update(enumerate(await self._insert(**step.fields), step.index))
-                elif step.kind == "update":
-                    await self._update(step.index, step.fields)
-                else:
-                    self._result.deleted_count += (await self._call("DeleteDocuments", **step.fields))["deleted"]
+                replacement = await self._replacement(step.fields["filter_json"], step.fields["replacement_json"])
+            unsent = [replace(step, fields={**step.fields, "replacement_json": replacement})]
+        await self._send(unsent, commit=commit)
         return self._result
 
-    async def _insert(self, documents_json: list[str]) -> list[str]:
-        return [result["id"] for result in (await self._call("Insert", documents_json=documents_json))["results"]]
+    async def _send(self, steps: list[_Step], *, commit: bool) -> None:
+        if not steps:
+            return
+        answers = await call_all(
+            self._link, [(step.method, {**self._target, **step.fields}) for step in steps], commit=commit
+        )
+        for step, response in zip(steps, answers.responses):
+            self._count(step, response)
+        if answers.failure is not None:
+            failed = steps[len(answers.responses)]
+            with _naming_requests(failed.index, failed.count):
+                raise answers.failure
 
-    async def _update(self, index: int, request: Fields) -> None:
-        if "replacement_json" in request:
-            replacement = await self._replacement(request["filter_json"], request["replacement_json"])
-            request = {**request, "replacement_json": replacement}
-        response = await self._call("Update", **request)
-        self._result.matched_count += response["matched"]
-        self._result.modified_count += response["modified"]
-        if response["upserted_id"]:
-            self._result.upserted_ids[index] = response["upserted_id"]
+    def _count(self, step: _Step, response: Fields) -> None:
+        if step.kind == "insert":
+            self._result.inserted_ids.update(enumerate((result["id"] for result in response["results"]), step.index))
+        elif step.kind == "delete":
+            self._result.deleted_count += response["deleted"]
+        else:
+            self._result.matched_count += response["matched"]
+            self._result.modified_count += response["modified"]
+            if response["upserted_id"]:
+                self._result.upserted_ids[step.index] = response["upserted_id"]
 
     async def _replacement(self, filter: str, replacement: str) -> str:
-        response = await self._call("Find", filter_json=filter, limit=1)
+        response = await self._link.call("Broker/Find", {**self._target, "filter_json": filter, "limit": 1})
         if not response["documents"]:
             return replacement
         decoder: Decoder[Any] = Decoder(self._model)
         decoder.use_types_of(response)
         return decoder.write_back(response["documents"][0]["json"], replacement)
-
-    async def _call(self, method: str, **request: object) -> Fields:
-        return await self._link.call(f"Broker/{method}", {**self._target, **request})

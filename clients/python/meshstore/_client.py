@@ -97,7 +97,10 @@ class Data(Handle[M]):
 
 
 class Transaction(Data[M]):
-    """Reads and writes that take effect atomically. Other clients do not see the writes before the commit."""
+    """Reads and writes that take effect atomically. Other clients do not see the writes before the commit.
+
+    A `put` without a condition returns 0 at once, and travels with the next other call or the commit, which raises its error.
+    """
 
     revision: int | None = None
     """The revision that contains the writes, once they are committed."""
@@ -132,7 +135,7 @@ class TransactionRequest(Scope[M, Transaction[M]]):
         if self._used:
             raise invalid("transaction", "has been used; call client.transaction() for each `with`")
         self._used = True
-        self._transaction = Transaction(await self._attempt.begin())
+        self._transaction = Transaction(self._attempt.begin())
         return self._transaction
 
     async def _exit(self, *, failed: bool) -> None:
@@ -210,19 +213,17 @@ class Store(Data[M]):
     async def transact(self, body: Callable[[Any], object], *, timeout: Seconds = 30) -> Any:
         """Runs `body` in a serializable transaction, and retries it after each abort until `timeout`. Returns its result."""
 
-        async def run(inside: Link[M]) -> tuple[Transaction[M], object]:
-            transaction = Transaction(inside)
+        async def run(attempt: Attempt[M]) -> object:
+            transaction = Transaction(attempt.begin())
             result = body(transaction)
             if inspect.isawaitable(result) != isinstance(self._mode, Asyncio):
                 raise invalid("body", "must be an async function with meshstore.aio, and an ordinary one without")
             if inspect.isawaitable(result):
                 result = await result
-            return transaction, result
+            transaction.revision = await attempt.commit()
+            return result
 
-        outcome = await transact(self._link, run, timeout)
-        transaction, result = outcome.result
-        transaction.revision = outcome.revision
-        return result
+        return await transact(self._link, run, timeout)
 
     @property
     def registry(self) -> Registry[M]:

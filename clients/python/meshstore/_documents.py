@@ -279,8 +279,8 @@ class Collection(Handle[M], Generic[M, T]):
 
         Outside a transaction, it starts its own and retries on conflict until `timeout`.
 
-        `ordered=False` is rejected. If it fails midway inside your own transaction, that transaction cannot commit. Consecutive
-        inserts share a round trip, and other operations take one each.
+        `ordered=False` is rejected. If it fails midway inside your own transaction, that transaction cannot commit. It takes one
+        round trip, and two more for each replacement.
         """
         if not ordered:
             raise invalid("ordered", "must be True, since a bulk write is atomic and cannot go on after an error")

@@ -21,11 +21,11 @@ from ._engine_runner import EngineOptions, EngineRunner
 from ._link import Link
 from ._link_report import LinkReport, link_fields
 from ._locks import Lease, release_oldest
-from ._mail import Envelope, Outgoing, Publication, Sent
 from ._mailbox import Delivery, Mailbox
 from ._modes import M, Scope, Stream, operation
 from ._paths import Metric, Paths, SharedGraph
 from ._process import ProcessLocal
+from ._sender import Sender
 from .errors import Closed, Error, LockLost, NotFound, Unavailable, invalid, wrong_type
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ class ReportedLinks:
     """The peers that are not in the mesh, for example because they were just evicted. Their reports were left out."""
 
 
-class Engine(Lease[M], Stream[M, Delivery[M]]):
+class Engine(Lease[M], Sender[M], Stream[M, Delivery[M]]):
     """A node of a mesh that is present until it leaves. Iterating over it claims its messages, until the presence ends.
 
     It is also the lease of that presence: keys that are written with `lease=engine` are deleted when it ends.
@@ -103,35 +103,6 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
         return await self._graph.paths(self._link, metric, timeout)
 
     @operation
-    async def send(
-        self,
-        receiver: str,
-        content: bytes | str,
-        *,
-        dedup_key: str = "",
-        id: str = "",
-        envelope: Envelope | None = None,
-        delay: Seconds = 0,
-        ttl: Seconds | None = None,
-    ) -> Sent:
-        """Puts a message into the mailbox of a node of this mesh, whether or not that node is present."""
-        return (await self.mailbox._send([Outgoing(receiver, content, dedup_key, id, envelope, delay, ttl)]))[0]
-
-    @operation
-    async def publish(
-        self,
-        subject: str,
-        content: bytes | str,
-        *,
-        dedup_key: str = "",
-        envelope: Envelope | None = None,
-        delay: Seconds = 0,
-        ttl: Seconds | None = None,
-    ) -> Sent:
-        """Sends a message to each mailbox that subscribes to the subject. Nodes of another mesh get only `MESH/subject`."""
-        return (await self.mailbox._send([Publication(subject, content, dedup_key, envelope, delay, ttl)]))[0]
-
-    @operation
     async def subscribe(self, subject: str, *, max_pending: int | None = None) -> int:
         """Subscribes to a subject for as long as this engine is present. `mailbox.subscribe` subscribes durably."""
         return await self.mailbox._subscribe(subject, self.id, max_pending)
@@ -140,8 +111,8 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
     async def receive(self, timeout: Seconds | None = None) -> Delivery[M] | None:
         """Claims the next message, and keeps waiting across leader changes.
 
-        Returns None after `timeout`, or once the presence has ended; `lost` tells which. Raises `LockLost` if another process
-        has joined as this node.
+        Returns None after `timeout`, or once the engine has left or its node was removed; `lost` tells which. Raises
+        `Unavailable` if the presence has expired in an outage, and `LockLost` if another process has joined as this node.
         """
         return await self._receive(timeout_ms(timeout))
 
@@ -157,6 +128,9 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
     def _has_left(self) -> bool:
         return self._guard not in self._link.resources.guards
 
+    async def _outbound(self) -> Mailbox[M]:
+        return self.mailbox
+
     async def _release(self, *, quietly: bool = False) -> None:
         self._graph.close()
         await super()._release(quietly=quietly)
@@ -169,11 +143,13 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
 
     async def _receive(self, wait_ms: int) -> Delivery[M] | None:
         deadline = time.monotonic() + wait_ms / 1000
+        has_timed_out = False
         while not self.lost:
             try:
                 if deliveries := await self.mailbox._poll(1, wait_ms):
                     return deliveries[0]
             except (LockLost, NotFound):
+                has_timed_out = self._guard.has_timed_out()
                 # The store has ended the lease. Releasing it makes `lost` true now, not only at the next renewal.
                 with suppress(Error):
                     await self._mode.finish(self._guard.release())
@@ -190,6 +166,11 @@ class Engine(Lease[M], Stream[M, Delivery[M]]):
                 return None
         if not self._has_left and await self._is_replaced():
             raise LockLost(f"another process has joined as the node {self.name}, and has replaced this one; stop it")
+        if has_timed_out or self._guard.has_timed_out():
+            raise Unavailable(
+                f"the presence of {self.name} could not be renewed within its time to live; join again, or use `run`, which "
+                "does that itself"
+            )
         return None
 
     async def _is_replaced(self) -> bool:

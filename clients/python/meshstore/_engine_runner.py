@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic
 
 from . import _json, _native
 from ._arguments import Seconds, as_list, positive_milliseconds, text
 from ._link import Link
 from ._link_report import LinkReport, link_fields
-from ._mail import Envelope, Outgoing, Reply, Sent, Service
 from ._mailbox import Delivery, Mailbox
 from ._modes import M, operation
 from ._paths import Metric, Paths, SharedGraph
 from ._run import Runner, RunOptions, run_settings
+from ._sender import Sender
 from .errors import invalid, wrong_type
 
 if TYPE_CHECKING:
@@ -87,7 +87,7 @@ class Presence(Generic[M]):
     mailbox: Mailbox[M]
 
 
-class EngineRunner(Runner[M]):
+class EngineRunner(Runner[M], Sender[M]):
     """A node of a mesh that is present while it runs. It forwards the mail for other nodes, and rejoins after any outage.
 
     Links, services, state and subscriptions can be declared at any time. These methods never block and are not awaited: the
@@ -160,33 +160,6 @@ class EngineRunner(Runner[M]):
         return await self._presence()
 
     @operation
-    async def send(
-        self,
-        receiver: str | Service,
-        content: bytes | str,
-        *,
-        dedup_key: str = "",
-        id: str = "",
-        envelope: Envelope | None = None,
-        delay: Seconds = 0,
-        ttl: Seconds | None = None,
-    ) -> Sent:
-        """Puts a message directly into the mailbox of a node, or of the nearest instance of a service."""
-        return await self._send(Outgoing(receiver, content, dedup_key, id, envelope, delay, ttl))
-
-    @operation
-    async def route(self, destination: str, content: bytes | str, *, ttl: Seconds | None = None) -> Sent:
-        """Sends a message hop by hop to a node. The message waits for a path until `ttl` expires."""
-        if not text("destination", destination):
-            raise invalid("destination", "must be the name of a node")
-        return await self._send(Outgoing(self.name, content, envelope=Envelope(destination=destination), ttl=ttl))
-
-    @operation
-    async def request(self, receiver: str | Service, content: bytes | str, *, timeout: Seconds = 10) -> Reply:
-        """Sends a request directly to a node, or to the nearest instance of a service; see `Mailbox.request`."""
-        return await (await self._presence()).mailbox._request(receiver, content, timeout)
-
-    @operation
     async def paths(self, metric: Metric = "cost", *, timeout: Seconds = 10) -> Paths[M]:
         """The paths from this node, which are served locally. Without a cache file, the first call waits for the graph."""
         return await self._state.graph.paths(self._state.link, metric, timeout)
@@ -229,7 +202,12 @@ class EngineRunner(Runner[M]):
 
     def _delivery(self, job: _native.Job) -> Delivery[M]:
         fields = job.delivery()
-        return self._mailbox(job.connection(), fields["message"]["to"], lease=None)._delivery(fields)
+        lease = job.lease()
+        mailbox = self._state.mailboxes.get(lease)
+        if mailbox is None:
+            mailbox = self._mailbox(job.connection(), fields["receiver"], lease=None)
+            self._state.mailboxes = {lease: mailbox}
+        return mailbox._delivery(fields)
 
     def _mailbox(self, fenced: _native.Connection, address: str, *, lease: int | None) -> Mailbox[M]:
         link = self._link.pin(fenced)
@@ -242,16 +220,18 @@ class EngineRunner(Runner[M]):
         mailbox = self._mailbox(fields.pop("connection"), fields["address"], lease=fields["lease"])
         return Presence(client=Store(mailbox._link), mailbox=mailbox, **fields)
 
-    async def _send(self, mail: Outgoing) -> Sent:
-        return (await (await self._presence()).mailbox._send([mail]))[0]
+    async def _outbound(self) -> Mailbox[M]:
+        return (await self._presence()).mailbox
 
 
-@dataclass(frozen=True)
+@dataclass
 class _RunState:
     link: Link[Any]
     """Pinned, so that pickling it fails."""
     native: _native.Runner
     graph: SharedGraph
+    mailboxes: dict[int, Mailbox[Any]] = field(default_factory=dict)
+    """The mailbox of the latest presence that had a message, by its lease."""
 
 
 def _flag(name: str, value: bool) -> bool:

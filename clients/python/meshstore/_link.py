@@ -43,7 +43,8 @@ class Link(Generic[M]):
     pinned: _native.Connection | None = None
     """Set for objects that belong to one process, such as a transaction or a lock. Using it in a forked child raises `Closed`."""
     writes: WriteTracker | None = None
-    """Set inside a transaction."""
+    """Set inside a transaction, and so is `transaction`."""
+    transaction: _native.Transaction | None = None
     trace: Mapping[str, str] | None = None
     """The W3C trace headers that calls use unless the program has an active span."""
 
@@ -74,8 +75,8 @@ class Link(Generic[M]):
         """A link pinned to the given connection, or by default to this process's connection."""
         return replace(self, pinned=native or self.native)
 
-    def inside(self, transaction: str, writes: WriteTracker) -> Link[M]:
-        return replace(self, pinned=self.connection.inside(transaction), writes=writes)
+    def inside(self, transaction: _native.Transaction, writes: WriteTracker) -> Link[M]:
+        return replace(self, pinned=transaction.connection(), writes=writes, transaction=transaction)
 
     def __getstate__(self) -> dict[str, Any]:
         if self.pinned is not None:

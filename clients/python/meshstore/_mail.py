@@ -83,6 +83,11 @@ class Outgoing:
 
 
 @dataclass(frozen=True)
+class Routed(Outgoing):
+    """A message that the engines of a mesh forward hop by hop to `receiver`."""
+
+
+@dataclass(frozen=True)
 class Publication:
     """A message for each mailbox that subscribes to a subject. The other fields are those of `Outgoing`."""
 
@@ -142,6 +147,11 @@ def mail_fields(sender: str, mail: Mail) -> Fields:
             receiver = receiver_fields(mail.receiver)
             fields["message"].update(id=mail.id, to=receiver.get("to"))
             fields["service"] = receiver.get("service")
+            if isinstance(mail, Routed):
+                if not mail.receiver:
+                    raise invalid("destination", "must be the name of a node")
+                fields["message"]["to"] = sender
+                fields["envelope"]["destination"] = receiver.get("to")
         elif text("subject", mail.subject):
             fields["envelope"]["subject"] = mail.subject
         else:

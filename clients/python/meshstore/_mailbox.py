@@ -23,7 +23,8 @@ from ._mail import (
     Relay,
     Reply,
     Sent,
-    Service,
+    envelope_fields,
+    envelope_of,
     mail_fields,
     receiver_fields,
     sent_of,
@@ -32,10 +33,13 @@ from ._mesh import SMALL_MESSAGE_BYTES, Message, message_of
 from ._modes import M, Stream, operation
 from ._results import Pages, datetime_from_ms
 from ._run import MailboxRunner, RunOptions, StopReason
+from ._sender import Sender
 from .errors import Closed, ConditionFailed, invalid, wrong_type
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
+
+    from ._delivery_transaction import DeliveryTransactionRequest
 
 # The maximum wait of one long poll. A node responds sooner if the attempt's deadline is shorter.
 POLL_MS = 5_000
@@ -191,7 +195,7 @@ class Mailboxes(Handle[M]):
         return _settings((await self._link.call("Mailbox/Show", {}))["settings"])
 
 
-class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
+class Mailbox(Sender[M], Stream[M, "Delivery[M]"]):
     """The messages to one receiver. Iterating over it claims them one at a time, until the client is closed.
 
     A call that names a lost claim raises `NotFound` of the kind `claim`, and changes nothing.
@@ -220,52 +224,9 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
         return MailboxRunner(self._link, self, options)
 
     @operation
-    async def request(self, receiver: str | Service, content: bytes | str, *, timeout: Seconds = 10) -> Reply:
-        """Sends a request from this mailbox's owner, and waits up to `timeout` (at most 5 minutes) for the reply.
-
-        Raises `NotFound` if nobody serves the receiver, and `Refused` if its handler has failed. After `DeadlineExceeded` the
-        request is deleted, and no transaction with a reply to it has succeeded.
-        """
-        return await self._request(receiver, content, timeout)
-
-    @operation
-    async def send(
-        self,
-        receiver: str | Service,
-        content: bytes | str,
-        *,
-        dedup_key: str = "",
-        id: str = "",
-        envelope: Envelope | None = None,
-        delay: Seconds = 0,
-        ttl: Seconds | None = None,
-    ) -> Sent:
-        """Sends a message of up to 64 MiB, or 1 MiB with a `dedup_key`, from this mailbox's owner to another mailbox.
-
-        Raises `QuotaExceeded` if the receiving mailbox is full and refuses senders.
-
-        The arguments are the fields of `Outgoing`.
-        """
-        return (await self._send([Outgoing(receiver, content, dedup_key, id, envelope, delay, ttl)]))[0]
-
-    @operation
     async def send_many(self, messages: Iterable[Outgoing | Publication]) -> list[Sent]:
         """Sends or publishes up to 1,000 messages from this mailbox's owner, all or none, in this order."""
         return await self._send(messages)
-
-    @operation
-    async def publish(
-        self,
-        subject: str,
-        content: bytes | str,
-        *,
-        dedup_key: str = "",
-        envelope: Envelope | None = None,
-        delay: Seconds = 0,
-        ttl: Seconds | None = None,
-    ) -> Sent:
-        """Sends a message from this mailbox's owner to each mailbox that subscribes to the subject."""
-        return (await self._send([Publication(subject, content, dedup_key, envelope, delay, ttl)]))[0]
 
     @operation
     async def subscribe(
@@ -433,15 +394,20 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
         traced._link = replace(self._link, trace=trace)
         return traced
 
+    async def _outbound(self) -> Mailbox[M]:
+        return self
+
     async def _send(self, messages: Iterable[Mail]) -> list[Sent]:
         return (await self._commit_request({}, self._mail("messages", messages))).sent
 
-    async def _request(self, receiver: str | Service, content: bytes | str, timeout: Seconds) -> Reply:
+    async def _request(self, mail: Outgoing, timeout: Seconds) -> Reply:
         request = {
-            **receiver_fields(receiver),
+            **receiver_fields(mail.receiver),
             "from": self.name,
             "mesh": self._mesh,
-            "content": data("content", content),
+            "content": data("content", mail.content),
+            "dedup_key": text("dedup_key", mail.dedup_key),
+            "envelope": None if mail.envelope is None else envelope_fields(mail.envelope),
             "timeout_ms": milliseconds("timeout", timeout),
         }
         reply = await self._mode.wait(self._link.connection.request(request, **self._link.trace_headers()))
@@ -457,7 +423,12 @@ class Mailbox(Handle[M], Stream[M, "Delivery[M]"]):
             request.update(preconditions=writes._preconditions, changes=writes._changes)
         elif writes is not None:
             raise wrong_type("writes", "a Writes", writes)
-        committed = await self._commit_request(request, mail)
+        try:
+            committed = await self._commit_request(request, mail)
+        except ConditionFailed:
+            for delivery in deliveries:
+                delivery._note_failed_conditions(request["preconditions"])
+            raise
         for delivery in deliveries:
             delivery._is_settled = True
         return committed
@@ -533,19 +504,31 @@ class Delivery(Handle[M]):
     def __init__(self, link: Link[M], mailbox: Mailbox[M], fields: Fields) -> None:
         super().__init__(link)
         self._has_envelope = fields["envelope"] is not None
-        self.message = message_of(fields)
+        envelope = envelope_of(fields["envelope"])
+        self.message = Message(
+            fields["id"], fields["sender"], fields["receiver"], fields["content"], fields["timestamp"], envelope
+        )
         """The message, with its content of any size."""
-        self.envelope = self.message.envelope
+        self.envelope = envelope
         """Short for `message.envelope`."""
         self._mailbox = mailbox._within_trace(self.envelope.headers)
         self._token: int = fields["token"]
         # Set once the message is acknowledged, so that a runner does not try to acknowledge it again.
         self._is_settled = False
+        self._failed_conditions: list[Fields] | None = None
+        self._has_conflict = False
         self.delivery_count: int = fields["delivery_count"]
         """How many times the message was delivered, including this delivery."""
+        self.attempt: int = fields["attempt"]
+        """Like `delivery_count`, without the deliveries that were lost in a prefetched batch. This counts towards limits."""
         self.claim_time: float = fields["claim_ms"] / 1000
         """The duration of the claim in seconds, as of when the message was received."""
-        self.arrived_at = datetime_from_ms(fields["version"]["updated_at_ms"])
+        self._arrived_at_ms: int = fields["arrived_at_ms"]
+
+    @property
+    def arrived_at(self) -> datetime:
+        """When the message arrived in the mailbox."""
+        return datetime_from_ms(self._arrived_at_ms)
 
     @property
     def service(self) -> str | None:
@@ -572,11 +555,7 @@ class Delivery(Handle[M]):
         self, content: bytes | str, *, headers: Mapping[str, str] | None = None, writes: Writes | None = None
     ) -> Sent:
         """Deletes the message, sends a reply and changes records, in one transaction."""
-        if not self.envelope.reply_to:
-            raise invalid("reply_to", "is not set, so the sender of this message expects no reply")
-        envelope = Envelope({} if headers is None else headers, correlation_id=self.envelope.correlation_id)
-        reply = Outgoing(self.envelope.reply_to, content, envelope=envelope)
-        return (await self._mailbox._commit([self], [reply], writes)).sent[0]
+        return (await self._mailbox._commit([self], [self._reply(content, headers)], writes)).sent[0]
 
     @operation
     async def relay(self, receiver: str, *, headers: Mapping[str, str] | None = None, delay: Seconds = 0) -> Sent:
@@ -596,7 +575,18 @@ class Delivery(Handle[M]):
             mail = mail_fields(self._mailbox.name, Outgoing(receiver, content))
             if self._has_envelope:
                 mail.update(forwards=self.message.id, replaces_content=True)
-        return (await self._mailbox._commit_request(self._mailbox._claims([self]), [mail])).sent[0]
+        committed = await self._mailbox._commit_request(self._mailbox._claims([self]), [mail])
+        self._is_settled = True
+        return committed.sent[0]
+
+    def transaction(self, *, timeout: Seconds = 30) -> DeliveryTransactionRequest[M]:
+        """A transaction for use in `with`, which acknowledges the message when it commits. So its effects happen exactly once.
+
+        On a conflict it raises `TransactionAborted`. You then still have the claim, and a runner repeats its handler.
+        """
+        from ._delivery_transaction import DeliveryTransactionRequest  # noqa: PLC0415 (it has all data, and so mailboxes)
+
+        return DeliveryTransactionRequest(self._mailbox._link, self, timeout)
 
     @operation
     async def commit(self, *, send: Iterable[Mail] = (), writes: Writes | None = None) -> Committed:
@@ -620,6 +610,17 @@ class Delivery(Handle[M]):
 
     def __repr__(self) -> str:
         return f"<Delivery {self.delivery_count} of {self.message.id!r} to {self._mailbox.name!r}>"
+
+    def _reply(self, content: bytes | str, headers: Mapping[str, str] | None) -> Outgoing:
+        if not self.envelope.reply_to:
+            raise invalid("reply_to", "is not set, so the sender of this message expects no reply")
+        envelope = Envelope({} if headers is None else headers, correlation_id=self.envelope.correlation_id)
+        return Outgoing(self.envelope.reply_to, content, envelope=envelope)
+
+    def _note_failed_conditions(self, conditions: list[Fields]) -> None:
+        """If the same conditions fail twice, that is no race, and repeating the handler would not help."""
+        self._has_conflict = conditions != self._failed_conditions
+        self._failed_conditions = list(conditions)
 
 
 def _record_kind(kind: RecordKind) -> tuple[_mesh.Table, str, str]:

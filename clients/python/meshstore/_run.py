@@ -1,7 +1,7 @@
 """Runs a handler on the messages of a mailbox or an engine.
 
-The Rust runner claims, extends, retries and rejoins in the background. It passes each message here as a job, which a thread or an
-asyncio task handles, and then settles the message by the result.
+The Rust runner claims, extends, retries and rejoins in the background. It passes a message here as a job, which a thread or an
+asyncio task handles. Finishing a job settles the message by the result, and returns the next prefetched one.
 """
 
 from __future__ import annotations
@@ -11,7 +11,9 @@ import contextvars
 import inspect
 import logging
 import queue
+import random
 import threading
+import time
 from collections.abc import Coroutine, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -24,7 +26,7 @@ from ._arguments import Seconds, data, milliseconds, non_negative, positive_mill
 from ._link import Fields, Handle, Link
 from ._modes import Asyncio, M, operation
 from ._results import datetime_from_ms
-from .errors import DeadlineExceeded, invalid, wrong_type
+from .errors import Conflict, DeadlineExceeded, invalid, wrong_type
 
 if TYPE_CHECKING:
     from ._mailbox import Delivery, Mailbox
@@ -34,6 +36,9 @@ T = TypeVar("T")
 _log = logging.getLogger("meshstore")
 
 _MAX_COUNT = 2**32 - 1
+# A handler is repeated at once after this many conflicts, and after a random pause from then on.
+_IMMEDIATE_REPEATS = 2
+_MAX_CONFLICT_PAUSE_S = 0.1
 
 StopReason = Literal["stopped", "replaced", "evicted"]
 """Why a run has ended: the program stopped it, another process joined as the node, or the node was removed or renamed."""
@@ -119,6 +124,8 @@ class Runner(Handle[M]):
 
         If the handler returns, its message is acknowledged. If it raises, the message is retried, and finally becomes a dead
         letter. The handler runs in a thread; with `meshstore.aio` it runs in a task, and is awaited if it is async.
+
+        After a conflict of its transaction or its commit, the handler is repeated at once, which is no new attempt.
 
         What it returns for a request that it has not settled is the reply, and must be bytes, a str or None.
 
@@ -254,16 +261,23 @@ class _Threads:
 
     def _work(self) -> None:
         while job := self._jobs.get():
-            with _Attempt(job) as attempt:
-                if not job.is_cancelled():
-                    attempt.delivery = self._read(job)
-                    result = self._context.copy().run(self._handler, attempt.delivery)
-                    if inspect.iscoroutine(result):
-                        result.close()
-                        raise invalid("handler", "has returned a coroutine, so connect with meshstore.aio")
-                    if reply := _reply_of(attempt.delivery, result):
-                        attempt.delivery.reply(reply)
+            while job:
+                attempt = _Attempt(job)
+                while attempt.is_due():
+                    with attempt:
+                        self._handle(attempt.read(self._read))
+                    if attempt.pause_s:
+                        time.sleep(attempt.pause_s)
+                job = attempt.finish()
             self._jobs.task_done()
+
+    def _handle(self, delivery: Delivery[Any]) -> None:
+        result = self._context.copy().run(self._handler, delivery)
+        if inspect.iscoroutine(result):
+            result.close()
+            raise invalid("handler", "has returned a coroutine, so connect with meshstore.aio")
+        if reply := _reply_of(delivery, result):
+            delivery.reply(reply)
 
 
 class _Tasks:
@@ -272,10 +286,11 @@ class _Tasks:
     def __init__(self, read: Callable[[_native.Job], Delivery[M]], handler: Callable[[Delivery[M]], object]) -> None:
         self._read: Callable[[_native.Job], Delivery[Any]] = read
         self._handler: Callable[[Delivery[Any]], object] = handler
+        self._context = contextvars.copy_context()
         self._by_job: dict[int, asyncio.Task[None]] = {}
 
     def start(self, job: _native.Job) -> None:
-        self._by_job[job.id] = task = _spawn(self._handle(job))
+        self._by_job[job.id] = task = self._context.run(_spawn, self._handle(job))
         task.add_done_callback(lambda _: self._by_job.pop(job.id))
 
     def cancel(self, id: int) -> None:
@@ -287,31 +302,67 @@ class _Tasks:
             task.cancel()
 
     async def _handle(self, job: _native.Job) -> None:
-        with _Attempt(job) as attempt:
-            attempt.delivery = self._read(job)
-            result = self._handler(attempt.delivery)
-            if inspect.isawaitable(result):
-                result = await result
-            if reply := _reply_of(attempt.delivery, result):
-                await attempt.delivery.reply(reply)
+        attempt = _Attempt(job)
+        while attempt.is_due():
+            with attempt:
+                if attempt.pause_s:
+                    await asyncio.sleep(attempt.pause_s)
+                delivery = attempt.read(self._read)
+                result = self._handler(delivery)
+                if inspect.isawaitable(result):
+                    result = await result
+                if reply := _reply_of(delivery, result):
+                    await delivery.reply(reply)
+        if next_job := attempt.finish():
+            self.start(next_job)
 
 
 class _Attempt:
-    """Finishes a job with the outcome of a `with` block. Exceptions from the handler are not propagated."""
+    """The handling of one job. Each `with` block calls the handler once, and its exceptions are not propagated."""
 
     def __init__(self, job: _native.Job) -> None:
         self._job = job
-        self.delivery: Delivery[Any] | None = None
+        self._delivery: Delivery[Any] | None = None
+        self._failure: str | None = None
+        self._is_due = True
+        self._conflicts = 0
+        self.pause_s = 0.0
+        """How long to wait before the handler is called again."""
 
-    def __enter__(self) -> _Attempt:
-        return self
+    def is_due(self) -> bool:
+        """Whether the handler is to be called: at first, and after a conflict."""
+        return self._is_due and not self._job.is_cancelled()
+
+    def read(self, read: Callable[[_native.Job], Delivery[Any]]) -> Delivery[Any]:
+        self._delivery = self._delivery or read(self._job)
+        self._delivery._has_conflict = False
+        return self._delivery
+
+    def __enter__(self) -> None:
+        self._is_due = False
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> Literal[True]:
-        failure = None if error is None else _describe(error)
-        if error is not None and not self._job.is_cancelled():
-            _log.warning("the handler of %r has raised an exception", self.delivery, exc_info=error)
-        self._job.finish(failure, self.delivery is not None and self.delivery._is_settled)
+        self._failure = None if error is None else _describe(error)
+        self.pause_s = 0
+        if error is None or self._job.is_cancelled():
+            return True
+        delivery = self._delivery
+        if delivery and not delivery._is_settled and isinstance(error, Exception) and _is_conflict(delivery, error):
+            self._is_due = True
+            self._conflicts += 1
+            if (doublings := self._conflicts - _IMMEDIATE_REPEATS) > 0:
+                self.pause_s = random.uniform(0.5, 1) * min(2 ** min(doublings, 10) / 1000, _MAX_CONFLICT_PAUSE_S)
+        else:
+            _log.warning("the handler of %r has raised an exception", delivery, exc_info=error)
         return True
+
+    def finish(self) -> _native.Job | None:
+        """Has the message settled, and returns the next job, if a message is prefetched."""
+        return self._job.finish(self._failure, self._delivery is not None and self._delivery._is_settled)
+
+
+def _is_conflict(delivery: Delivery[Any], error: BaseException) -> bool:
+    return delivery._has_conflict or isinstance(error, Conflict) or isinstance(error.__cause__, Conflict)
 
 
 # An event loop keeps only weak references to its tasks.

@@ -1,16 +1,14 @@
-"""Begins, commits and retries interactive transactions."""
+"""Begins, commits and retries transactions. The native module holds back their blind writes until the next call or the commit."""
 
 from __future__ import annotations
 
-import asyncio
 import random
 import time
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Callable, Generic, Literal, TypeVar
 
-from . import _native
 from ._arguments import Seconds, milliseconds, positive_milliseconds
 from ._link import Fields, Link
 from ._modes import M
@@ -21,13 +19,25 @@ T = TypeVar("T")
 
 Isolation = Literal["serializable", "read_committed"]
 
+_MAX_TIMEOUT_MS = 300_000
+
 
 @dataclass
-class Outcome(Generic[T]):
-    """The return value of a transaction's body, and the revision of its commit."""
+class Answers:
+    """The outcome of several writes."""
 
-    result: T
+    responses: list[Fields]
+    failure: Error | None
+    """The error of the write after those that have responses."""
     revision: int
+    """The revision of the commit, if there was one."""
+
+
+async def call_all(link: Link[M], calls: Sequence[tuple[str, Fields]], *, commit: bool) -> Answers:
+    """Makes writes in the link's transaction, in as few round trips as possible, up to the first that fails."""
+    assert link.transaction is not None
+    link.connection  # noqa: B018 (raises if the client is closed)
+    return Answers(*await link.mode.wait(link.transaction.call_all(calls, commit, **link.trace_headers())))
 
 
 class Attempt(Generic[M]):
@@ -36,35 +46,30 @@ class Attempt(Generic[M]):
     def __init__(self, link: Link[M], isolation: Isolation, timeout: Seconds, *, despite_failures: bool) -> None:
         if isolation not in ("serializable", "read_committed"):
             raise invalid("isolation", "must be serializable or read_committed")
+        self._timeout_ms = positive_milliseconds("timeout", timeout)
+        if self._timeout_ms > _MAX_TIMEOUT_MS:
+            raise invalid("timeout", "must be at most 5 minutes")
         self._link = link
-        self._request = {
-            "isolation": f"ISOLATION_{isolation.upper()}",
-            "timeout_ms": positive_milliseconds("timeout", timeout),
-        }
+        self._is_serializable = isolation == "serializable"
         self._despite_failures = despite_failures
         self._writes = WriteTracker()
 
-    async def begin(self) -> Link[M]:
-        """Returns the link whose calls are part of the transaction."""
-        # A forked child that leaves the `with` block must neither commit nor roll back.
-        self._link = self._link.pin()
-        begin = self._link.prepare("Storage/BeginTransaction", self._request)
-        started = await self._link.mode.acquire(begin, undo=lambda response: self._rollback(response["transaction"]))
-        self._id: str = started["transaction"]
-        return self._link.inside(self._id, self._writes)
+    def begin(self) -> Link[M]:
+        """Returns the link whose calls are part of the transaction. Nothing is sent yet."""
+        self._native = self._link.connection.begin(self._is_serializable, self._timeout_ms, self._despite_failures)
+        self._link = self._link.inside(self._native, self._writes)
+        return self._link
+
+    def defer(self, method: str, request: Fields) -> None:
+        """Adds a write that travels with the commit, and without which that fails."""
+        self._native.defer(method, request)
 
     async def commit(self) -> int:
         """Returns the revision that contains the writes."""
         try:
             self._writes.check(despite_failures=self._despite_failures)
-        except Error:
-            await self.roll_back()
-            raise
-        try:
-            # The node counts unmet conditions as refusals too, but the caller has already handled them.
-            request = {"transaction": self._id, "despite_refusals": True}
-            return await self._link.write("Storage/Commit", request)
-        except asyncio.CancelledError:
+            return (await call_all(self._link, [], commit=True)).revision
+        except BaseException:
             # The commit may not have been sent. If it was, the rollback changes nothing.
             await self.roll_back()
             raise
@@ -72,32 +77,20 @@ class Attempt(Generic[M]):
     async def roll_back(self) -> None:
         # Do not mask the exception that is propagating; the timeout ends the transaction anyway.
         with suppress(Error):
-            await self._link.mode.finish(self._rollback(self._id))
-
-    def _rollback(self, id: str) -> _native.Pending[Fields]:
-        """Prepares a rollback. It uses the native connection directly, so that it works after the client was closed."""
-        return self._link.native.call("Storage/Rollback", {"transaction": id})
+            await self._link.mode.finish(self._native.roll_back())
 
 
-async def transact(link: Link[M], body: Callable[[Link[M]], Awaitable[T]], timeout: Seconds) -> Outcome[T]:
-    """Runs `body` in a serializable transaction, and again after each abort until `timeout`."""
+async def transact(link: Link[M], run: Callable[[Attempt[M]], Awaitable[T]], timeout: Seconds) -> T:
+    """Calls `run`, which begins and commits a serializable transaction, and again after each abort until `timeout`."""
     deadline = time.monotonic() + milliseconds("timeout", timeout) / 1000
     backoff_s = 0.005
     while True:
+        attempt = Attempt(link, "serializable", timeout, despite_failures=False)
         try:
-            return await _run(Attempt(link, "serializable", timeout, despite_failures=False), body)
-        except TransactionAborted:
+            return await run(attempt)
+        except BaseException as error:
+            await attempt.roll_back()
             backoff_s = min(2 * backoff_s, 0.5)
-            if time.monotonic() + backoff_s >= deadline:
+            if not isinstance(error, TransactionAborted) or time.monotonic() + backoff_s >= deadline:
                 raise
         await link.mode.sleep(random.uniform(0, backoff_s))
-
-
-async def _run(attempt: Attempt[M], body: Callable[[Link[M]], Awaitable[T]]) -> Outcome[T]:
-    inside = await attempt.begin()
-    try:
-        result = await body(inside)
-    except BaseException:
-        await attempt.roll_back()
-        raise
-    return Outcome(result, await attempt.commit())

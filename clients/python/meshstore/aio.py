@@ -16,6 +16,7 @@ from . import (
     _client,
     _connecting,
     _consumer,
+    _delivery_transaction,
     _documents,
     _engine,
     _engine_runner,
@@ -92,6 +93,7 @@ __all__ = [
     "DeleteMany",
     "DeleteOne",
     "Delivery",
+    "DeliveryTransaction",
     "DiscardedMail",
     "DuplicateKey",
     "Engine",
@@ -172,6 +174,7 @@ if TYPE_CHECKING:
     Lease = _locks.Lease[Asyncio]
     Mailbox = _mailbox.Mailbox[Asyncio]
     Delivery = _mailbox.Delivery[Asyncio]
+    DeliveryTransaction = _delivery_transaction.DeliveryTransaction[Asyncio]
     Consumer = _consumer.Consumer[Asyncio]
     Engine = _engine.Engine[Asyncio]
     EngineRunner = _engine.EngineRequest[Asyncio]
@@ -191,6 +194,7 @@ else:
     Lease = asyncio_class(_locks.Lease)
     Mailbox = asyncio_class(_mailbox.Mailbox)
     Delivery = asyncio_class(_mailbox.Delivery)
+    DeliveryTransaction = asyncio_class(_delivery_transaction.DeliveryTransaction)
     Consumer = asyncio_class(_consumer.Consumer)
     Engine = asyncio_class(_engine.Engine)
     EngineRunner = asyncio_class(_engine.EngineRequest)

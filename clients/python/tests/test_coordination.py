@@ -30,12 +30,22 @@ def test_a_transaction_is_all_or_nothing(db, things, values):
     assert things.count({}) == 1
 
 
-@pytest.mark.parametrize(("key", "value"), [("", "refused by the node"), ("credit", {"not JSON"})])
-def test_a_transaction_with_a_failed_write_commits_the_rest_only_on_demand(db, values, key, value):
+def test_the_commit_raises_the_error_of_a_write_that_was_held_back(db, values):
+    def transfer(tx):
+        assert tx.namespace(values.name).put("debit", 30) == 0
+        tx.namespace(values.name).put("", "refused by the node")
+
+    with pytest.raises(meshstore.InvalidArgument, match="key"):
+        db.transact(transfer)
+    assert not values.has("debit")
+
+
+@pytest.mark.parametrize(("key", "amount"), [("", 30), ("credit", {"not JSON"})], ids=["by the node", "by the client"])
+def test_a_transaction_with_a_failed_write_commits_the_rest_only_on_demand(db, values, key, amount):
     def transfer(tx):
         tx.namespace(values.name).put("debit", 30)
         with pytest.raises(meshstore.InvalidArgument):
-            tx.namespace(values.name).put(key, value)
+            tx.namespace(values.name).increment(key, amount)
 
     with pytest.raises(meshstore.Refused, match="one of its writes has failed") as raised, db.transaction() as tx:
         transfer(tx)

@@ -371,7 +371,7 @@ def test_bad_input_is_refused_and_replaces_nobody(db, name, line):
             ("tags", lambda: advertising.advertise("shop", tags="v2")),
             ("loss", lambda: advertising.report_link(b, loss=2)),
             ("state", lambda: advertising.set_state({1})),
-            ("destination", lambda: advertising.route("", "text")),
+            ("destination", lambda: present.route("", "text")),
             ("service", lambda: present.mailbox.request(Service(""), "text")),
             ("mesh", lambda: mailbox.send(Service("shop"), "text")),
             ("timeout", lambda: mailbox.request(name, "text", timeout=301)),

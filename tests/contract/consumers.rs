@@ -19,7 +19,7 @@ use super::harness::with_nodes;
 const LONG: Duration = Duration::from_secs(3_600);
 
 /// Runs a test with a mailbox of `count` messages, each containing its own number.
-fn with_messages(count: usize, test: impl AsyncFnOnce(Client, Mailbox) + 'static) {
+pub(super) fn with_messages(count: usize, test: impl AsyncFnOnce(Client, Mailbox) + 'static) {
     simulated::run(async move {
         let nodes = Nodes::start(1, "memory").await;
         with_nodes(nodes, async |client: Client| {
@@ -34,7 +34,7 @@ fn with_messages(count: usize, test: impl AsyncFnOnce(Client, Mailbox) + 'static
     });
 }
 
-fn number(delivery: &Delivery) -> usize {
+pub(super) fn number(delivery: &Delivery) -> usize {
     str::from_utf8(&delivery.message().content).unwrap().parse().unwrap()
 }
 
@@ -55,12 +55,12 @@ async fn counts(mailbox: &Mailbox) -> [u64; 2] {
     [status.ready, status.claimed]
 }
 
-async fn until_counts(mailbox: &Mailbox, expected: [u64; 2]) {
+pub(super) async fn until_counts(mailbox: &Mailbox, expected: [u64; 2]) {
     until("the counts of the mailbox", async || (counts(mailbox).await == expected).then_some(())).await;
 }
 
 #[test]
-fn batches_double_up_to_the_bound_and_carry_the_acknowledgements() {
+fn batches_grow_up_to_the_bound_and_carry_the_acknowledgements() {
     with_messages(31, async |client, mailbox| {
         let consumer = mailbox.consumer(8).unwrap();
         let mut revisions = Vec::new();
@@ -71,8 +71,8 @@ fn batches_double_up_to_the_bound_and_carry_the_acknowledgements() {
             revisions.push(client.last_seen_revision());
         }
         let batches: Vec<usize> = revisions.chunk_by(PartialEq::eq).map(<[u64]>::len).collect();
-        assert_eq!(batches, [1, 2, 4, 8, 8, 8]);
-        assert_eq!(counts(&mailbox).await, [0, 8]);
+        assert_eq!(batches, [1, 8, 8, 8, 6]);
+        assert_eq!(counts(&mailbox).await, [0, 6]);
         consumer.close().await.unwrap();
         assert_eq!(counts(&mailbox).await, [0, 0]);
         assert_eq!(consumer.lost(), 0);
@@ -83,16 +83,16 @@ fn batches_double_up_to_the_bound_and_carry_the_acknowledgements() {
 fn a_slow_handler_holds_only_its_own_message_and_gets_smaller_batches() {
     with_messages(30, async |_, mailbox| {
         let consumer = mailbox.consumer(8).unwrap();
-        handle(&consumer, 8).await;
+        handle(&consumer, 9).await;
         let slow = next(&consumer).await;
-        assert_eq!(counts(&mailbox).await, [15, 8]);
-        until_counts(&mailbox, [21, 1]).await;
+        assert_eq!(counts(&mailbox).await, [13, 8]);
+        until_counts(&mailbox, [20, 1]).await;
         consumer.ack(slow.claim());
-        until_counts(&mailbox, [21, 0]).await;
+        until_counts(&mailbox, [20, 0]).await;
 
         let following = next(&consumer).await;
-        assert_eq!((number(&following), following.delivery_count()), (9, 1));
-        assert_eq!(counts(&mailbox).await, [17, 4]);
+        assert_eq!((number(&following), following.delivery_count()), (10, 1));
+        assert_eq!(counts(&mailbox).await, [19, 1]);
     });
 }
 

@@ -350,8 +350,25 @@ async fn interactive_transaction(script: &mut Script) {
     for call in script.calls.split_off(calls_before) {
         script.retry(&call, 3).await;
     }
+    let increment = batched("Storage/Increment", &json!({"key": "batched", "byJson": "1"}));
     script.client = outside;
+    script.write("Transactions/Batch", json!({"transaction": transaction.id(), "calls": [increment]})).await;
+    script.calls.pop();
     script.write("Storage/Commit", json!({"transaction": transaction.id()})).await;
+
+    let documents = script.batch(|_| "{\"n\":21}".into());
+    let insert = batched("Broker/Insert", &jobs(json!({"documentsJson": documents})));
+    let delete = batched("Broker/DeleteDocuments", &jobs(json!({"filterJson": "{\"n\":21}"})));
+    script.write("Transactions/Batch", json!({"calls": [insert, increment], "commit": true})).await;
+    // Its retries find nothing to delete.
+    script.write("Transactions/Batch", json!({"calls": [delete], "commit": true})).await;
+    assert_eq!(script.client.kv("default").increment("batched", 0, None).await.unwrap(), 2);
+}
+
+fn batched(name: &str, request: &Value) -> Value {
+    let input = mapping::method(&path(name)).unwrap().input();
+    let request = mapping::to_protobuf(input, request.to_string().as_bytes()).unwrap();
+    json!({"method": path(name), "request": BASE64_STANDARD.encode(request)})
 }
 
 async fn mesh_storage(script: &mut Script) {

@@ -12,6 +12,7 @@ mod copies;
 mod empty_requests;
 mod engines;
 mod etcd;
+mod handlers;
 mod harness;
 mod history;
 mod large_data;

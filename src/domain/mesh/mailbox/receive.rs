@@ -169,7 +169,11 @@ pub fn resume(view: &View, request: &Receive, handed_over: Option<(&Key, u64)>, 
     for message in messages.iter().take(max_messages(request)) {
         let State::Claimed { until_ms } = message.entry.state else { continue };
         if until_ms > now.log_time_ms && bytes < limits::PAGE_BYTES {
-            let delivery = deliver(view, message, &message.entry.deliveries, until_ms - now.log_time_ms)?;
+            let claim_ms = match handed_over {
+                Some(_) => settings::claim_ms(&settings::effective(view, &request.mailbox)?, request.claim_ms)?,
+                None => until_ms - now.log_time_ms,
+            };
+            let delivery = deliver(view, message, &message.entry.deliveries, claim_ms)?;
             bytes += delivered_bytes(message, &delivery);
             resumed.mail.push(delivery);
         }

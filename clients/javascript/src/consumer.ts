@@ -125,9 +125,10 @@ export class Consumer implements AsyncIterable<Delivery> {
   /**
    * @internal
    * Makes one call for the next batch, of at least `wanted` messages if there are that many. Call it when `take` returns nothing.
+   * `unfinished` messages of the last batch are still being handled.
    */
-  async refill({ wanted = 1, waitMs, signals }: Omit<Poll, 'maxMessages'>): Promise<void> {
-    this.#adaptWindow();
+  async refill({ wanted = 1, waitMs, signals }: Omit<Poll, 'maxMessages'>, unfinished = 0): Promise<void> {
+    this.#adaptWindow(unfinished);
     this.#isReceiving = true;
     try {
       // Wait for the release to finish, or later messages would overtake the released ones.
@@ -192,12 +193,12 @@ export class Consumer implements AsyncIterable<Delivery> {
   }
 
   /** Sizes the next batch by the handler's speed in the last one. The window grows only if that was full. */
-  #adaptWindow(): void {
+  #adaptWindow(unfinished: number): void {
     const { arrivedAt, dueAt, taken, isFull } = this.#batch;
     if (taken === 0) return;
     // A browser's clock is coarse.
     const elapsedMs = Math.max(performance.now() - arrivedAt, 0.01);
-    const affordable = Math.floor((taken * TARGET_SHARE * (dueAt - arrivedAt)) / elapsedMs);
+    const affordable = Math.floor(((taken - unfinished) * TARGET_SHARE * (dueAt - arrivedAt)) / elapsedMs);
     const largest = isFull ? Math.min(taken * MAX_GROWTH, this.#prefetch) : this.#window;
     this.#window = Math.max(1, Math.min(affordable, largest));
     this.#batch.taken = 0;

@@ -30,6 +30,8 @@ export class Runner {
   readonly #ended = new AbortController();
   /** The messages that are unsettled or have a running handler. A handler cannot be killed, so it may outlive its timeout. */
   readonly #busy = new Set<Handling>();
+  /** Those of them that came with the last batch. */
+  readonly #unfinished = new Set<Handling>();
   #isStopping = false;
   #supervisor: ReturnType<typeof setTimeout> | undefined;
   #wake: (() => void) | undefined;
@@ -101,7 +103,9 @@ export class Runner {
   }
 
   async #receive(waitMs: number): Promise<void> {
-    const receiving = this.#worker.consumer.refill({ wanted: this.#free, waitMs, signals: this.#stops });
+    const poll = { wanted: this.#free, waitMs, signals: this.#stops };
+    const receiving = this.#worker.consumer.refill(poll, this.#unfinished.size);
+    this.#unfinished.clear();
     const isOverdue = !(await settlesWithin(receiving, waitMs + OVERDUE_MS));
     if (isOverdue && !this.#status.isDegraded) this.#status.degrade('the store does not respond');
     return receiving;
@@ -116,9 +120,11 @@ export class Runner {
     for (let delivery: Delivery | undefined = first; delivery; delivery = this.#take()) {
       const handling = new Handling(this.#worker, delivery);
       this.#busy.add(handling);
+      this.#unfinished.add(handling);
       this.#supervisor ??= setTimeout(() => this.#superviseAll(), SUPERVISE_AFTER_MS);
       await handling.run();
       this.#busy.delete(handling);
+      this.#unfinished.delete(handling);
     }
     this.#wake?.();
   }

@@ -92,10 +92,10 @@ impl Consumer {
     }
 
     /// Makes one call for the next batch, of at least `wanted` messages if there are that many, unless a message is prefetched.
-    /// Cancel-safe.
-    pub(in crate::mesh) async fn fill(&self, wanted: u32, wait: Duration) -> Result<()> {
+    /// `unfinished` messages of the latest batch are still being handled. Cancel-safe.
+    pub(in crate::mesh) async fn fill(&self, wanted: u32, unfinished: usize, wait: Duration) -> Result<()> {
         let _receiving = self.inner.receiving.lock().await;
-        self.inner.fill(wanted, wait).await
+        self.inner.fill(wanted, unfinished, wait).await
     }
 
     /// The next message, if one is prefetched and `accepts` it.
@@ -213,7 +213,7 @@ impl Inner {
         // `MAX_HOLD`, because a background release holds the lock for one round trip.
         let Ok(_receiving) = timeout(wait.max(MAX_HOLD), self.receiving.lock()).await else { return Ok(None) };
         loop {
-            self.fill(1, remaining().min(MAX_POLL_WAIT)).await?;
+            self.fill(1, 0, remaining().min(MAX_POLL_WAIT)).await?;
             let next = self.state().take();
             if next.is_some() || millis(remaining()) == 0 {
                 return Ok(next);
@@ -222,12 +222,12 @@ impl Inner {
     }
 
     /// Makes one call for the next batch, unless the buffer has a message. The caller holds `receiving`.
-    async fn fill(&self, wanted: u32, wait: Duration) -> Result<()> {
+    async fn fill(&self, wanted: u32, unfinished: usize, wait: Duration) -> Result<()> {
         self.release_if_due().await?;
         if !self.state().buffer.is_empty() {
             return Ok(());
         }
-        let max_messages = self.state().next_window().max(wanted);
+        let max_messages = self.state().next_window(unfinished).max(wanted);
         let batch = self.consume(max_messages, wait).await?;
         self.state().begin_batch(batch, max_messages);
         self.has_messages.notify_one();
@@ -448,11 +448,11 @@ impl State {
 
     /// Adapts the window to the speed of the handler in the latest batch, so that the next takes well under its hold time. The window
     /// grows only if that batch was full.
-    fn next_window(&mut self) -> u32 {
+    fn next_window(&mut self, unfinished: usize) -> u32 {
         if let Some(Batch { arrived_at, used, is_full }) = self.batch.take() {
-            let used = u32::try_from(used).unwrap_or(u32::MAX);
+            let [used, finished] = [used, used.saturating_sub(unfinished)].map(|count| count as u32);
             let target = (self.due_at - arrived_at) * 2 / 5;
-            let affordable = (target * used).as_nanos() / arrived_at.elapsed().as_nanos().max(1);
+            let affordable = (target * finished).as_nanos() / arrived_at.elapsed().as_nanos().max(1);
             let largest = if is_full { used.saturating_mul(MAX_GROWTH).min(self.prefetch) } else { self.window };
             self.window = u32::try_from(affordable).unwrap_or(u32::MAX).min(largest).max(1);
         }

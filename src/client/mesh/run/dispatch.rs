@@ -79,7 +79,7 @@ impl Dispatcher {
             return self.wait_for_slot(mailbox).await;
         }
         let worker = &self.worker;
-        worker.control.monitor(Activity::Receiving, wait, consumer.fill(free, wait)).await?;
+        worker.control.monitor(Activity::Receiving, wait, consumer.fill(free, worker.end_batch(), wait)).await?;
         let transit = consumer.take_all(|delivery| worker.bypasses_handler(delivery));
         while let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned()
             && let Some(delivery) = consumer.try_next()

@@ -100,6 +100,7 @@ impl Job {
     #[must_use]
     pub fn finish(self, failure: Option<String>) -> Option<Self> {
         let Self { id, delivery, worker, consumer, slot, ended } = self;
+        worker.note_return(id);
         let needs_call = delivery.is_request() || worker.is_transit(&delivery) || failure.is_some();
         if needs_call && !delivery.is_settled() {
             let outcome = failure.map_or(HandlerOutcome::Handled, HandlerOutcome::Failed);

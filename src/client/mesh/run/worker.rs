@@ -1,7 +1,7 @@
 //! Supervises the jobs that are slow or need a call: keeps their claims alive, cancels them in time, and settles their messages.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     future::pending,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -93,6 +93,8 @@ pub(super) struct Worker {
 struct Jobs {
     unsupervised: HashMap<u64, RunningJob>,
     supervised: JoinSet<()>,
+    /// The jobs of the latest batch whose handlers have not returned.
+    unfinished: HashSet<u64>,
     last_id: u64,
     /// Whether the supervisor sleeps until the next job begins.
     is_idle: bool,
@@ -138,6 +140,7 @@ impl Worker {
         let mut jobs = self.jobs();
         jobs.last_id += 1;
         let id = jobs.last_id;
+        jobs.unfinished.insert(id);
         if !jobs.is_over {
             jobs.unsupervised.insert(id, RunningJob { delivery, started_at: Instant::now(), ended });
         }
@@ -145,6 +148,15 @@ impl Worker {
             self.has_jobs.notify_one();
         }
         (id, sender)
+    }
+
+    pub(super) fn note_return(&self, id: u64) {
+        self.jobs().unfinished.remove(&id);
+    }
+
+    /// Returns how many handlers of the latest batch have not returned.
+    pub(super) fn end_batch(&self) -> usize {
+        self.jobs().unfinished.drain().count()
     }
 
     pub(super) fn forget(&self, id: u64) {

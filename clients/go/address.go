@@ -13,13 +13,13 @@ func qualifiedAddress(mesh, node string) string { return mesh + "/" + node }
 func joinByAddress(mesh, node string, join func(address string) (*pb.JoinPresenceResponse, error)) (*pb.JoinPresenceResponse, string, error) {
 	joined, byName := join(node)
 	if !isWrongAddress(byName) {
-		return joined, joinedAddress(joined, node), byName
+		return joined, orDefault(joined.GetAddress(), node), byName
 	}
 	qualified := qualifiedAddress(mesh, node)
 	joined, err := join(qualified)
 	switch {
 	case err == nil:
-		return joined, joinedAddress(joined, qualified), nil
+		return joined, orDefault(joined.GetAddress(), qualified), nil
 	case errors.Is(err, ErrInvalidArgument) && asError(err).Field == "node":
 		return nil, "", byName
 	case !isWrongAddress(err):
@@ -30,13 +30,6 @@ func joinByAddress(mesh, node string, join func(address string) (*pb.JoinPresenc
 		return nil, "", &both
 	}
 	return nil, "", byName
-}
-
-func joinedAddress(joined *pb.JoinPresenceResponse, requested string) string {
-	if joined.GetAddress() == "" {
-		return requested
-	}
-	return joined.Address
 }
 
 func isWrongAddress(err error) bool {

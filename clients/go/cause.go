@@ -1,7 +1,5 @@
 package meshstore
 
-import "errors"
-
 // Cause says more precisely than its kind why a call failed. It is empty if there is nothing to add.
 type Cause string
 
@@ -39,13 +37,7 @@ const (
 const CauseLockHeld Cause = "LOCK_HELD"
 
 // CauseOf returns the cause of an error of this package, or "".
-func CauseOf(err error) Cause {
-	var details *Error
-	if !errors.As(err, &details) {
-		return ""
-	}
-	return details.Cause
-}
+func CauseOf(err error) Cause { return asError(err).Cause }
 
 // causeFrom returns "" for a name that this client does not know.
 func causeFrom(name string) Cause {

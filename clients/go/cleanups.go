@@ -9,10 +9,8 @@ import (
 type cleanups struct {
 	mu      sync.Mutex
 	closing bool
-	pending map[*cleanup]bool
+	pending map[*func()]bool
 }
-
-type cleanup struct{ run func() }
 
 // add registers a cleanup until remove is called. It returns false if closing has begun.
 func (c *cleanups) add(run func()) (remove func(), ok bool) {
@@ -22,14 +20,13 @@ func (c *cleanups) add(run func()) (remove func(), ok bool) {
 		return nil, false
 	}
 	if c.pending == nil {
-		c.pending = map[*cleanup]bool{}
+		c.pending = map[*func()]bool{}
 	}
-	added := &cleanup{run}
-	c.pending[added] = true
+	c.pending[&run] = true
 	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		delete(c.pending, added)
+		delete(c.pending, &run)
 	}, true
 }
 
@@ -42,10 +39,10 @@ func (c *cleanups) run() {
 
 	finished := make(chan struct{}, len(pending))
 	for each := range pending {
-		go func(each *cleanup) {
-			each.run()
+		go func(run func()) {
+			run()
 			finished <- struct{}{}
-		}(each)
+		}(*each)
 	}
 	timeout := time.NewTimer(closeTimeout)
 	defer timeout.Stop()

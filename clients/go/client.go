@@ -161,11 +161,7 @@ func (c *Client) At(address string) *Client {
 
 // Endpoints returns the addresses of all known nodes: the configured ones, followed by the discovered ones.
 func (c *Client) Endpoints() []string {
-	var addresses []string
-	for _, endpoint := range c.cluster.all() {
-		addresses = append(addresses, endpoint.address)
-	}
-	return addresses
+	return convertAll(c.cluster.all(), func(known *endpoint) string { return known.address })
 }
 
 // WhoAmI returns the client's principal, how it was authenticated, and its permissions. It requires no permission.
@@ -227,7 +223,7 @@ func sleep(ctx context.Context, duration time.Duration) bool {
 	}
 }
 
-// asError returns the details of an error of this package.
+// asError returns the details of an error of this package. Any other error becomes an ErrUnexpected without details.
 func asError(err error) *Error {
 	var details *Error
 	if errors.As(err, &details) {

@@ -89,11 +89,7 @@ func (m ReadMode) options() (*pb.ReadOptions, error) {
 // 7403 on localhost), MESHSTORE_CA, MESHSTORE_CERT, MESHSTORE_KEY, MESHSTORE_SERVER_ID, and MESHSTORE_TOKEN_FILE or else
 // MESHSTORE_TOKEN.
 func ConfigFromEnv() (Config, error) {
-	endpoints := os.Getenv("MESHSTORE_ENDPOINTS")
-	if endpoints == "" {
-		endpoints = defaultEndpoints
-	}
-	config, err := ParseConfig(endpoints)
+	config, err := ParseConfig(orDefault(os.Getenv("MESHSTORE_ENDPOINTS"), defaultEndpoints))
 	config.CAFile = os.Getenv("MESHSTORE_CA")
 	config.CertFile = os.Getenv("MESHSTORE_CERT")
 	config.KeyFile = os.Getenv("MESHSTORE_KEY")
@@ -238,15 +234,10 @@ func isSwitchedOff(name, text string) (bool, error) {
 
 // resolved checks the settings, and returns them with defaults filled in.
 func (c Config) resolved() (Config, error) {
-	if c.Deadline == 0 {
-		c.Deadline = defaultDeadline
-	}
-	if c.SessionTTL == 0 {
-		c.SessionTTL = defaultSessionTTL
-	}
-	if c.Connections == 0 {
-		c.Connections = 1
-	}
+	c.Deadline = orDefault(c.Deadline, defaultDeadline)
+	c.SessionTTL = orDefault(c.SessionTTL, defaultSessionTTL)
+	c.Connections = orDefault(c.Connections, 1)
+	c.TLS = c.TLS.Clone()
 	switch {
 	case len(c.Endpoints) == 0:
 		return c, invalid("endpoints", "at least one is needed, like 127.0.0.1:7401")
@@ -255,15 +246,8 @@ func (c Config) resolved() (Config, error) {
 	case c.Connections < 1 || c.Connections > maxConnections:
 		return c, invalid("connections", "must be from 1 to %d, is %d", maxConnections, c.Connections)
 	}
-	err := checkDeadline(c.Deadline)
-	if err == nil {
-		_, err = c.Read.options()
-	}
-	if err == nil {
-		err = c.checkSecurity()
-	}
-	c.TLS = c.TLS.Clone()
-	return c, err
+	_, readErr := c.Read.options()
+	return c, firstError(checkDeadline(c.Deadline), readErr, c.checkSecurity())
 }
 
 func checkDeadline(deadline time.Duration) error {

@@ -145,10 +145,7 @@ func (p *credentialProvider) update() error {
 	if next != *p.current.Load() {
 		p.current.Store(&next)
 	}
-	if tlsErr != nil {
-		return tlsErr
-	}
-	return tokenErr
+	return firstError(tlsErr, tokenErr)
 }
 
 // token returns the configured token. Its errors never contain the token.

@@ -61,10 +61,7 @@ func (p *progress) recordFailure(request *pb.CommitMailRequest, err error) {
 func (d *Delivery) clone() *Delivery {
 	cloned := *d
 	if d.Envelope.Headers != nil {
-		cloned.Envelope.Headers = make(map[string]string, len(d.Envelope.Headers))
-		for name, value := range d.Envelope.Headers {
-			cloned.Envelope.Headers[name] = value
-		}
+		cloned.Envelope.Headers = cloneMap(d.Envelope.Headers)
 	}
 	return &cloned
 }

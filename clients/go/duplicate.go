@@ -1,9 +1,6 @@
 package meshstore
 
-import (
-	"encoding/json"
-	"errors"
-)
+import "encoding/json"
 
 // Duplicate describes a uniqueness violation: an ID, or the values of a unique index, that another document already has.
 type Duplicate struct {
@@ -15,13 +12,7 @@ type Duplicate struct {
 }
 
 // AsDuplicate returns the details of an error caused by a duplicate document ID or unique value. It returns nil for other errors.
-func AsDuplicate(err error) *Duplicate {
-	var refusal *Error
-	if !errors.As(err, &refusal) {
-		return nil
-	}
-	return refusal.duplicate
-}
+func AsDuplicate(err error) *Duplicate { return asError(err).duplicate }
 
 // duplicateFrom reads the metadata of an ErrorInfo. It returns nil if the metadata describes no duplicate.
 func duplicateFrom(facts map[string]string) *Duplicate {

@@ -280,10 +280,8 @@ func (e *Engine) SendMail(ctx context.Context, mail Message, ops ...Op) (Receipt
 // MailOp is SendMail as a part of an acknowledgement.
 func (e *Engine) MailOp(mail Message) Op { return e.inMesh(SendOp(e.withSender(mail))) }
 
-func (e *Engine) withSender(mail Message) Mail {
-	if mail.From == "" {
-		mail.From = e.address
-	}
+func (e *Engine) withSender(mail Message) Message {
+	mail.From = orDefault(mail.From, e.address)
 	return mail
 }
 

@@ -63,12 +63,9 @@ func envelopeFrom(received *pb.Envelope) Envelope {
 }
 
 func (e Envelope) proto() (*pb.Envelope, error) {
-	hopLimit, err := toUint32("HopLimit", e.HopLimit)
-	if err != nil {
-		return nil, err
-	}
-	hops, err := toUint32("Hops", e.Hops)
-	if err != nil {
+	hopLimit, limitErr := toUint32("HopLimit", e.HopLimit)
+	hops, hopsErr := toUint32("Hops", e.Hops)
+	if err := firstError(limitErr, hopsErr); err != nil {
 		return nil, err
 	}
 	converted := &pb.Envelope{

@@ -171,6 +171,15 @@ func invalid(field, format string, arguments ...any) *Error {
 	return err
 }
 
+func firstError(results ...error) error {
+	for _, err := range results {
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // unknown is the error of an attempt that was sent, and got no response.
 func unknown(format string, arguments ...any) *Error {
 	err := errorf(ErrUnknownOutcome, format, arguments...)

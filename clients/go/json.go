@@ -192,9 +192,7 @@ func (m *merger) mergeLists(stored, before, after []json.RawMessage) []json.RawM
 	refuseIfExtra := func(old int) {
 		var search merger
 		search.merge(stored[old], before[old], before[old])
-		if m.orphan == "" {
-			m.orphan = search.extra
-		}
+		m.orphan = orDefault(m.orphan, search.extra)
 	}
 	groups := groupEqual(before, after)
 	origins := matchEqual(groups)
@@ -397,16 +395,8 @@ func (f elementFields) hashWithout(name string) uint64 {
 }
 
 // keys returns hashes of which elements that differ in one field have one in common, in the order of the fields' names.
-func (f elementFields) keys() (keys []uint64) {
-	var names []string
-	for name := range f.values {
-		names = append(names, name)
-	}
-	sort.Strings(names)
-	for _, name := range names {
-		keys = append(keys, f.hashWithout(name))
-	}
-	return append(keys, f.hash)
+func (f elementFields) keys() []uint64 {
+	return append(convertAll(sortedKeys(f.values), f.hashWithout), f.hash)
 }
 
 func (f elementFields) sharesMostWith(other elementFields) bool {

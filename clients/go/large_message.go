@@ -81,10 +81,7 @@ func (c *Client) upload(ctx context.Context, header *pb.LargeMessageHeader, cont
 func sendChunks(stream grpc.ClientStream, content []byte, header *pb.LargeMessageHeader) {
 	err := stream.SendMsg(&pb.StoreLargeMessageRequest{Frame: &pb.StoreLargeMessageRequest_Header{Header: header}})
 	for number := uint32(0); err == nil && len(content) > 0; number++ {
-		data := content
-		if len(data) > chunkBytes {
-			data = data[:chunkBytes]
-		}
+		data := content[:clamp(len(content), 0, chunkBytes)]
 		content = content[len(data):]
 		chunk := &pb.MessageChunk{Number: number, Data: data, Crc32C: crc32.Checksum(data, castagnoli)}
 		err = stream.SendMsg(&pb.StoreLargeMessageRequest{Frame: &pb.StoreLargeMessageRequest_Chunk{Chunk: chunk}})

@@ -67,21 +67,15 @@ func (m Message) mail() (*pb.Mail, error) {
 		return nil, invalid("Content", "must have at most 1 MiB, has %d bytes; send larger content by itself, to one receiver, "+
 			"without a DedupKey", len(m.Content))
 	}
-	message, err := m.proto()
-	if err != nil {
+	message, messageErr := m.proto()
+	delay, delayErr := toMillis("Delay", m.Delay)
+	ttl, ttlErr := toMillis("TTL", m.TTL)
+	if err := firstError(messageErr, delayErr, ttlErr); err != nil {
 		return nil, err
 	}
 	// Only the envelope of a Mail can have a subject, or add headers to a forwarded message.
 	envelope := message.Envelope
 	message.Envelope = nil
-	delay, err := toMillis("Delay", m.Delay)
-	if err != nil {
-		return nil, err
-	}
-	ttl, err := toMillis("TTL", m.TTL)
-	if err != nil {
-		return nil, err
-	}
 	return &pb.Mail{Message: message, DedupKey: m.DedupKey, Envelope: envelope, DelayMs: delay, TtlMs: ttl, Service: m.Service}, nil
 }
 

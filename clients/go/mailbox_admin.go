@@ -80,10 +80,8 @@ func (m *Mailbox) configure(ctx context.Context, settings MailboxSettings) error
 	maxAge, ageErr := toMillis("MaxAge", settings.MaxAge)
 	claim, claimErr := toMillis("Claim", settings.Claim)
 	window, windowErr := toMillis("DedupWindow", settings.DedupWindow)
-	for _, err := range []error{ageErr, claimErr, windowErr} {
-		if err != nil {
-			return err
-		}
+	if err := firstError(ageErr, claimErr, windowErr); err != nil {
+		return err
 	}
 	converted := &pb.MailboxSettings{
 		MaxMessages: optional(uint64(settings.MaxMessages)), MaxDeliveries: optional(uint32(settings.MaxDeliveries)),

@@ -101,9 +101,7 @@ func (c *Client) sortOps(ctx context.Context, ops []Op) (transaction, error) {
 		case op.condition != nil:
 			sorted.conditions = append(sorted.conditions, op.condition)
 		case op.mail != nil:
-			if op.mesh == "" {
-				op.mesh = c.mesh
-			}
+			op.mesh = orDefault(op.mesh, c.mesh)
 			if len(sorted.mail) > 0 && op.mesh != sorted.mesh {
 				op.mesh = meshOfEachSender
 			}

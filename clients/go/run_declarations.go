@@ -206,15 +206,6 @@ func (w *declarationWriter) listEarlier(ctx context.Context) error {
 	return err
 }
 
-func firstError(results ...error) error {
-	for _, err := range results {
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 func (w *declarationWriter) writeLinks(ctx context.Context, declared declarations) error {
 	if w.linksVersion == declared.version || len(declared.links) == 0 {
 		return nil

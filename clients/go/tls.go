@@ -119,10 +119,7 @@ func requireServerID(settings *tls.Config, pattern string) {
 			err = verifyServerID(state.PeerCertificates[0], pattern)
 		}
 		if err == nil && given.VerifyPeerCertificate != nil {
-			var raw [][]byte
-			for _, certificate := range state.PeerCertificates {
-				raw = append(raw, certificate.Raw)
-			}
+			raw := convertAll(state.PeerCertificates, func(certificate *x509.Certificate) []byte { return certificate.Raw })
 			err = given.VerifyPeerCertificate(raw, state.VerifiedChains)
 		}
 		if err == nil && given.VerifyConnection != nil {

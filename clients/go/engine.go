@@ -273,8 +273,7 @@ func (e *Engine) SendOp(to string, content []byte, options ...SendOption) Op {
 
 // SendMail is Send with an envelope and delivery options; see Client.Send. An empty From is this node.
 func (e *Engine) SendMail(ctx context.Context, mail Message, ops ...Op) (Receipt, error) {
-	receipt, err := e.client.Send(ctx, e.withSender(mail), ops...)
-	return receipt, e.explain(err)
+	return e.mailbox.send(ctx, e.withSender(mail), ops...)
 }
 
 // MailOp is SendMail as a part of an acknowledgement.

@@ -95,15 +95,15 @@ func (c *Client) sendLarge(ctx context.Context, message Message) (Receipt, error
 
 // send applies the ops, and returns a receipt for each message among them.
 func (c *Client) send(ctx context.Context, ops []Op) ([]Receipt, error) {
-	sorted, err := c.sortOps(ctx, ops)
+	request, err := c.commitRequest(ctx, ops)
 	if err != nil {
 		return nil, c.failedWrite(err)
 	}
-	response, err := c.commit(ctx, sorted.commitRequest())
+	response, err := c.commit(ctx, request)
 	if err != nil {
 		return nil, err
 	}
-	if len(response.Receipts) != len(sorted.mail) {
+	if len(response.Receipts) != len(request.Mail) {
 		return nil, &Error{Kind: ErrUnexpected, Message: "the response does not name every message that was sent", MayHaveApplied: true}
 	}
 	return convertAll(response.Receipts, func(receipt *pb.MailReceipt) Receipt {

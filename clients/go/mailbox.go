@@ -166,11 +166,10 @@ func (m *Mailbox) ackRequest(ctx context.Context, deliveries []*Delivery, ops []
 			return nil, invalid("deliveries", "all must have been received from the mailbox %s", m.name)
 		}
 	}
-	sorted, err := m.client.sortOps(ctx, ops)
+	request, err := m.client.commitRequest(ctx, ops)
 	if err != nil {
 		return nil, err
 	}
-	request := sorted.commitRequest()
 	request.Mailbox, request.Claims = m.name, convertAll(deliveries, (*Delivery).claim)
 	return request, nil
 }

@@ -62,8 +62,8 @@ func (m *Mailbox) Publish(ctx context.Context, subject string, content []byte, o
 	return m.send(ctx, message)
 }
 
-func (m *Mailbox) send(ctx context.Context, message Message) (Receipt, error) {
-	receipt, err := m.client.Send(ctx, message)
+func (m *Mailbox) send(ctx context.Context, message Message, ops ...Op) (Receipt, error) {
+	receipt, err := m.client.Send(ctx, message, ops...)
 	return receipt, m.engine.explain(err)
 }
 

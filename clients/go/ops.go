@@ -78,43 +78,32 @@ func (t Table) recordID(key string) *pb.RecordId {
 // meshOfEachSender is the mesh of a transaction whose mail comes from several.
 const meshOfEachSender = "*"
 
-// transaction is a list of Ops, sorted by kind.
-type transaction struct {
-	changes    []*pb.Change
-	conditions []*pb.Precondition
-	mail       []*pb.Mail
-	// mesh is the mesh in which the node resolves the receivers. If it is empty, the receivers are addresses.
-	mesh string
-}
-
-func (c *Client) sortOps(ctx context.Context, ops []Op) (transaction, error) {
-	var sorted transaction
+// commitRequest sorts the ops into a request. Its mesh is the one in which the node resolves the receivers. If that is empty, the
+// receivers are addresses.
+func (c *Client) commitRequest(ctx context.Context, ops []Op) (*pb.CommitMailRequest, error) {
+	request := &pb.CommitMailRequest{}
 	for i, op := range ops {
 		if op.prepare != nil {
 			op = op.prepare(ctx)
 		}
 		switch {
 		case op.err != nil:
-			return sorted, op.err
+			return nil, op.err
 		case op.change != nil:
-			sorted.changes = append(sorted.changes, op.change)
+			request.Changes = append(request.Changes, op.change)
 		case op.condition != nil:
-			sorted.conditions = append(sorted.conditions, op.condition)
+			request.Preconditions = append(request.Preconditions, op.condition)
 		case op.mail != nil:
-			op.mesh = orDefault(op.mesh, c.mesh)
-			if len(sorted.mail) > 0 && op.mesh != sorted.mesh {
-				op.mesh = meshOfEachSender
+			mesh := orDefault(op.mesh, c.mesh)
+			if len(request.Mail) > 0 && mesh != request.Mesh {
+				mesh = meshOfEachSender
 			}
-			sorted.mail, sorted.mesh = append(sorted.mail, op.mail), op.mesh
+			request.Mail, request.Mesh = append(request.Mail, op.mail), mesh
 		default:
-			return sorted, invalid("ops", "number %d is empty; make it with PutOp, SendOp or the like", i)
+			return nil, invalid("ops", "number %d is empty; make it with PutOp, SendOp or the like", i)
 		}
 	}
-	return sorted, nil
-}
-
-func (t transaction) commitRequest() *pb.CommitMailRequest {
-	return &pb.CommitMailRequest{Mail: t.mail, Mesh: t.mesh, Preconditions: t.conditions, Changes: t.changes}
+	return request, nil
 }
 
 func conditionFailed() error {
@@ -123,15 +112,15 @@ func conditionFailed() error {
 
 // Apply applies 1 to 1,024 changes atomically, and returns their revision. Errors: ErrConditionFailed.
 func (c *Client) Apply(ctx context.Context, ops ...Op) (revision uint64, err error) {
-	sorted, err := c.sortOps(ctx, ops)
+	request, err := c.commitRequest(ctx, ops)
 	if err != nil {
 		return 0, c.failedWrite(err)
 	}
-	if len(sorted.mail) > 0 {
-		committed, err := c.commit(ctx, sorted.commitRequest())
+	if len(request.Mail) > 0 {
+		committed, err := c.commit(ctx, request)
 		return committed.GetRevision(), err
 	}
-	response, err := pb.NewMeshClient(c).Transact(ctx, &pb.TransactRequest{Preconditions: sorted.conditions, Changes: sorted.changes})
+	response, err := pb.NewMeshClient(c).Transact(ctx, &pb.TransactRequest{Preconditions: request.Preconditions, Changes: request.Changes})
 	if err != nil {
 		return 0, err
 	}

@@ -122,10 +122,7 @@ func (t *Tx) commit(ctx context.Context) (uint64, error) {
 	}
 	defer t.sending.release()
 	t.mu.Lock()
-	calls, acknowledged, refusal := t.deferred, t.acknowledged, t.doomed
-	if refusal == nil {
-		refusal = t.failure
-	}
+	calls, acknowledged, refusal := t.deferred, t.acknowledged, firstError(t.doomed, t.failure)
 	t.mu.Unlock()
 	if refusal != nil || t.id == "" && len(calls) == 0 {
 		return 0, refusal

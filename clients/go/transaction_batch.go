@@ -109,28 +109,26 @@ func (t *Tx) flush(ctx context.Context, deadline time.Duration, call *pb.BatchCa
 		return nil, t.outside.interruption(ctx)
 	}
 	defer t.sending.release()
-	if id, err := t.openID(); err != nil || id != "" && !t.hasDeferred() {
+	calls, err := t.takeDeferred()
+	if err != nil || t.id != "" && len(calls) == 0 {
 		return nil, err
 	}
-	calls := t.takeDeferred()
 	if call != nil {
 		calls = append(calls, call)
 	}
 	return t.send(ctx, t.outside.WithDeadline(deadline), calls, false)
 }
 
-func (t *Tx) hasDeferred() bool {
+// takeDeferred leaves the writes to the commit if the transaction takes no further calls.
+func (t *Tx) takeDeferred() ([]*pb.BatchCall, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return len(t.deferred) > 0
-}
-
-func (t *Tx) takeDeferred() []*pb.BatchCall {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	if err := t.checkOpen(); err != nil {
+		return nil, err
+	}
 	taken := t.deferred
 	t.deferred = nil
-	return taken
+	return taken, nil
 }
 
 // send makes the calls in as few batches as possible, up to the first that fails, and returns the response to the last batch. The

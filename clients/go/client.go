@@ -97,7 +97,7 @@ func NewClient(config Config) (*Client, error) {
 	}
 	life, end := context.WithCancel(context.Background())
 	client := &Client{shared: &shared{life: life, end: end, config: config}, deadline: config.Deadline, read: config.Read}
-	client.session.opening = make(chan struct{}, 1)
+	client.session.opening = newSemaphore()
 	client.cluster, err = newCluster(life, config)
 	if err != nil {
 		end()

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 )
 
 const (
@@ -224,9 +223,4 @@ func (bytesCodec) Marshal(message any) ([]byte, error) { return *message.(*[]byt
 func (bytesCodec) Unmarshal(data []byte, message any) error {
 	*message.(*[]byte) = append([]byte(nil), data...)
 	return nil
-}
-
-// withoutHeaders drops the fence and the transaction of a call from its context.
-func withoutHeaders(ctx context.Context) context.Context {
-	return metadata.NewOutgoingContext(ctx, nil)
 }

@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
+
+	"google.golang.org/grpc/metadata"
 
 	pb "meshstore/meshstorev1"
 )
@@ -37,10 +40,8 @@ type session struct {
 // sessionHolder has the session of a client. The first write opens it.
 type sessionHolder struct {
 	// opening is held by the one caller that opens the session.
-	opening chan struct{}
-
-	mu      sync.Mutex
-	current *session
+	opening semaphore
+	current atomic.Pointer[session]
 }
 
 // runInSession makes the attempts of a write, so that it is executed at most once.
@@ -79,16 +80,14 @@ func (c *call) runInSession(send func(ctx context.Context, to *endpoint, attempt
 
 // get returns the session, and opens one if there is none.
 func (h *sessionHolder) get(call *call) (*session, error) {
-	if current := h.peek(); current != nil {
+	if current := h.current.Load(); current != nil {
 		return current, nil
 	}
-	select {
-	case h.opening <- struct{}{}:
-		defer func() { <-h.opening }()
-	case <-call.ctx.Done():
+	if !h.opening.acquire(call.ctx) {
 		return nil, call.interrupted()
 	}
-	if current := h.peek(); current != nil {
+	defer h.opening.release()
+	if current := h.current.Load(); current != nil {
 		return current, nil
 	}
 
@@ -96,7 +95,9 @@ func (h *sessionHolder) get(call *call) (*session, error) {
 	client.deadline = call.client.deadline
 	client.only = call.client.only
 	request := &pb.OpenSessionRequest{TtlMs: uint64(client.config.SessionTTL.Milliseconds())}
-	response, err := pb.NewSessionClient(client).OpenSession(withoutHeaders(call.ctx), request)
+	// The fence and the transaction of the call do not apply to its session.
+	withoutHeaders := metadata.NewOutgoingContext(call.ctx, nil)
+	response, err := pb.NewSessionClient(client).OpenSession(withoutHeaders, request)
 	if err != nil {
 		return nil, err
 	}
@@ -105,31 +106,19 @@ func (h *sessionHolder) get(call *call) (*session, error) {
 		id: response.Session, window: make(chan struct{}, sessionWindow), stop: stop,
 		lowest: 1, next: 1, released: map[uint64]bool{},
 	}
-	h.mu.Lock()
-	h.current = opened
-	h.mu.Unlock()
+	h.current.Store(opened)
 	go h.keepAlive(life, client.plain(), opened)
 	return opened, nil
 }
 
-func (h *sessionHolder) peek() *session {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.current
-}
-
 // forget stops using a session. Writes that already have a sequence number in it can finish.
 func (h *sessionHolder) forget(session *session) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
 	session.stop()
-	if h.current == session {
-		h.current = nil
-	}
+	h.current.CompareAndSwap(session, nil)
 }
 
 func (h *sessionHolder) close(client *Client) {
-	if session := h.peek(); session != nil {
+	if session := h.current.Load(); session != nil {
 		h.forget(session)
 		// If this fails, the session expires automatically.
 		_, _ = pb.NewSessionClient(client.WithDeadline(closeTimeout)).CloseSession(client.life, &pb.CloseSessionRequest{Session: session.id})

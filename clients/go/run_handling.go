@@ -57,20 +57,10 @@ func asNotice(delivery *Delivery) (Undeliverable, bool) {
 	return notice, notice.MessageID != "" && notice.Destination != "" && notice.Reason != ""
 }
 
-// verdict says how a handler has ended.
-type verdict struct {
-	kind verdictKind
-	// reason says why the handler failed.
-	reason string
-}
-
-type verdictKind int
-
-const (
-	handled verdictKind = iota
-	failed
-	// interrupted: the handler was cancelled because the runner is shutting down.
-	interrupted
+// A verdict says how a handler has ended: nil if it has succeeded, errInterrupted, or else why it has failed.
+var (
+	errInterrupted = errors.New("the runner is shutting down")
+	errGoexit      = errors.New("the handler has ended its goroutine")
 )
 
 // worker holds the state needed to handle a message.
@@ -98,7 +88,7 @@ func (w worker) handle(consumer *Consumer, delivery *Delivery) {
 	defer cancel()
 	// The first verdict counts: the handler's, or else that of the supervisor.
 	var once sync.Once
-	settle := func(result verdict) { once.Do(func() { w.settle(consumer, delivery, result) }) }
+	settle := func(verdict error) { once.Do(func() { w.settle(consumer, delivery, verdict) }) }
 	supervisor := time.AfterFunc(superviseAfter, func() {
 		claimLife, endClaim := context.WithCancel(w.settlementLife)
 		defer endClaim()
@@ -107,28 +97,30 @@ func (w worker) handle(consumer *Consumer, delivery *Delivery) {
 		settle(w.verdictOnCancellation(ctx))
 	})
 	defer supervisor.Stop()
-	var result verdict
-	defer func() { settle(result) }()
-	w.call(ctx, delivery, &result)
+	// The call does not return if the handler calls runtime.Goexit.
+	verdict := errGoexit
+	defer func() { settle(verdict) }()
+	verdict = w.call(ctx, delivery)
 }
 
-// call runs the handler. It stores the verdict, since it does not return if the handler calls runtime.Goexit.
-func (w worker) call(ctx context.Context, delivery *Delivery, result *verdict) {
-	*result = verdict{kind: failed, reason: "the handler has ended its goroutine"}
+// call runs the handler, and returns the verdict.
+func (w worker) call(ctx context.Context, delivery *Delivery) (verdict error) {
+	// Before Go 1.21, recover hides a panic(nil), which must not count as success.
+	verdict = errGoexit
 	defer func() {
 		if cause := recover(); cause != nil {
 			w.options.warnf("panic in a handler: %v\n%s", cause, debug.Stack())
-			*result = verdict{kind: failed, reason: fmt.Sprint("panic: ", cause)}
+			verdict = errors.New(fmt.Sprint("panic: ", cause))
 		}
 	}()
 	switch err := w.deliver(ctx, delivery); {
 	case ctx.Err() != nil:
-		*result = w.verdictOnCancellation(ctx)
+		return w.verdictOnCancellation(ctx)
 	case err != nil:
-		*result = verdict{kind: failed, reason: err.Error()}
-	default:
-		*result = verdict{kind: handled}
+		// The handler's error may panic, too, so its text is read here.
+		return errors.New(err.Error())
 	}
+	return nil
 }
 
 func (w worker) deliver(ctx context.Context, delivery *Delivery) error {
@@ -168,23 +160,23 @@ func (w worker) repeatOnConflict(ctx context.Context, delivery *Delivery) error 
 	}
 }
 
-func (w worker) verdictOnCancellation(ctx context.Context) verdict {
+func (w worker) verdictOnCancellation(ctx context.Context) error {
 	if ctx.Err() == context.DeadlineExceeded {
-		return verdict{kind: failed, reason: fmt.Sprint("it took longer than ", w.options.HandlerTimeout)}
+		return fmt.Errorf("it took longer than %v", w.options.HandlerTimeout)
 	}
-	return verdict{kind: interrupted}
+	return errInterrupted
 }
 
 // settle settles a message according to the verdict. It retries through an outage, during which the claim does not expire.
-func (w worker) settle(consumer *Consumer, delivery *Delivery, result verdict) {
-	if result.kind == failed {
-		w.options.warnf("the handler has failed on attempt %d of the message %q: %q", delivery.Attempt, delivery.ID, result.reason)
+func (w worker) settle(consumer *Consumer, delivery *Delivery, verdict error) {
+	if verdict != nil && verdict != errInterrupted {
+		w.options.warnf("the handler has failed on attempt %d of the message %q: %q", delivery.Attempt, delivery.ID, verdict)
 	}
 	err := retryThroughOutage(w.settlementLife, func() error {
 		if delivery.progress.isSettled.Load() {
 			return nil
 		}
-		return w.trySettle(consumer, delivery, result)
+		return w.trySettle(consumer, delivery, verdict)
 	})
 	// A claim is also gone after a call that has taken effect, but whose response was lost.
 	if err != nil && !errors.Is(err, ErrClaimLost) {
@@ -192,25 +184,26 @@ func (w worker) settle(consumer *Consumer, delivery *Delivery, result verdict) {
 	}
 }
 
-func (w worker) trySettle(consumer *Consumer, delivery *Delivery, result verdict) error {
-	ctx, reason := w.settlementLife, storableReason(result.reason)
+func (w worker) trySettle(consumer *Consumer, delivery *Delivery, verdict error) error {
+	ctx := w.settlementLife
 	switch {
-	case result.kind == interrupted:
+	case verdict == errInterrupted:
 		return delivery.mailbox.release(ctx, []*pb.Claim{delivery.claim()})
-	case result.kind == handled && w.isTransit(delivery):
+	case verdict == nil && w.isTransit(delivery):
 		_, err := delivery.mailbox.route(delivery.TraceContext(ctx), []*pb.Claim{delivery.claim()}, false)
 		return err
-	case result.kind == handled && delivery.IsRequest():
+	case verdict == nil && delivery.IsRequest():
 		return delivery.Reply(ctx, nil)
-	case result.kind == handled:
+	case verdict == nil:
 		return consumer.acknowledge(delivery)
 	case delivery.IsRequest():
 		// Its sender is waiting, and decides whether to try again.
-		return delivery.Ack(ctx, delivery.replyOp(nil, map[string]string{errorHeader: reason}))
+		return delivery.Ack(ctx, delivery.replyOp(nil, map[string]string{errorHeader: storableReason(verdict)}))
 	case delivery.Attempt >= w.options.MaxAttempts:
-		return delivery.Reject(ctx, reason)
+		return delivery.Reject(ctx, storableReason(verdict))
 	default:
-		return delivery.nack(ctx, &pb.NackRequest{DelayMs: uint64(w.options.delayAfter(delivery.Attempt).Milliseconds()), Reason: reason})
+		delay := w.options.delayAfter(delivery.Attempt)
+		return delivery.nack(ctx, &pb.NackRequest{DelayMs: uint64(delay.Milliseconds()), Reason: storableReason(verdict)})
 	}
 }
 
@@ -229,9 +222,9 @@ func keepClaim(ctx context.Context, delivery *Delivery) {
 	}
 }
 
-// storableReason makes a reason valid UTF-8 of a length that the store accepts.
-func storableReason(reason string) string {
-	reason = strings.ToValidUTF8(reason, "\uFFFD")
+// storableReason returns the text of a failure as valid UTF-8 of a length that the store accepts.
+func storableReason(failure error) string {
+	reason := strings.ToValidUTF8(failure.Error(), "\uFFFD")
 	if len(reason) > maxNameBytes {
 		reason = strings.ToValidUTF8(reason[:maxNameBytes], "")
 	}

@@ -63,9 +63,6 @@ func (m *Mailbox) ReceiveBatch(ctx context.Context, limit int) ([]*Delivery, err
 
 // TryReceive claims up to limit messages without waiting. It returns none if the mailbox has none ready.
 func (m *Mailbox) TryReceive(ctx context.Context, limit int) ([]*Delivery, error) {
-	if ctx == nil {
-		return nil, invalid("context", "must not be nil")
-	}
 	deliveries, err := m.receive(ctx, limit, 0)
 	return deliveries, m.engine.explain(err)
 }

@@ -17,7 +17,7 @@ const releaseTimeout = 30 * time.Second
 // If it fails, or the client is closed meanwhile, any messages that the call claimed are released in the background, so that other
 // consumers need not wait for the claims to expire.
 func (m *Mailbox) claimOrRelease(ctx context.Context, requestID uint64, persists bool, receive func() error) error {
-	if err := m.client.interruption(ctx); err != nil {
+	if err := m.client.checkCall(ctx); err != nil {
 		return err
 	}
 	release := func() { m.releaseCall(requestID) }

@@ -37,13 +37,10 @@ type Reply struct {
 // a timeout the request is no longer delivered, and unless the error matches ErrUnknownOutcome, no handler has committed changes for it, or
 // ever will. If the context ends first, the outcome is unknown.
 func (m *Mailbox) Request(ctx context.Context, to string, content []byte, timeout time.Duration, options ...SendOption) (Reply, error) {
-	if ctx == nil {
-		return Reply{}, invalid("context", "must not be nil")
-	}
 	if timeout < time.Millisecond || timeout > maxRequestTimeout {
 		return Reply{}, invalid("timeout", "must be from 1ms to %v, is %v", maxRequestTimeout, timeout)
 	}
-	if err := m.client.interruption(ctx); err != nil {
+	if err := m.client.checkCall(ctx); err != nil {
 		return Reply{}, err
 	}
 	if deadline, ok := ctx.Deadline(); ok {

@@ -198,15 +198,12 @@ func (c *Consumer) next(ctx context.Context) (*Delivery, error) {
 			return nil, nil
 		}
 	}
-	var found bool
-	err := retryWhileUnavailable(ctx, func() (err error) {
-		found, err = delivery.fetchContent(ctx)
-		return err
-	})
+	err := retryWhileUnavailable(ctx, func() error { return delivery.fetchContent(ctx) })
+	if err == errSuperseded {
+		return nil, nil
+	}
 	if err != nil {
 		c.giveUp(delivery.claim())
-	}
-	if !found {
 		return nil, err
 	}
 	return delivery, nil

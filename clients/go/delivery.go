@@ -66,14 +66,14 @@ func (d *Delivery) clone() *Delivery {
 	return &cloned
 }
 
-// fetchContent reads large content. It returns false if that fails, or the message was overwritten or deleted since it was claimed.
-func (d *Delivery) fetchContent(ctx context.Context) (found bool, _ error) {
+// fetchContent reads large content. Errors: errSuperseded.
+func (d *Delivery) fetchContent(ctx context.Context) error {
 	if !d.isLarge() {
-		return true, nil
+		return nil
 	}
-	message, found, err := d.mailbox.client.withContent(ctx, storedMessage(d.claimed.Message, d.claimed.Envelope, d.claimed.Version))
+	message, err := d.mailbox.client.withContent(ctx, storedMessage(d.claimed.Message, d.claimed.Envelope, d.claimed.Version))
 	d.Content = message.Content
-	return found, err
+	return err
 }
 
 func (d *Delivery) isLarge() bool { return d.claimed.Message.GetLarge() != nil }

@@ -147,19 +147,19 @@ func damaged(how string) *Error {
 	return errorf(ErrUnavailable, "the message was damaged in transit: %s", how)
 }
 
-// withContent fetches the content that a response omitted. found is false if the message was overwritten or deleted since.
-func (c *Client) withContent(ctx context.Context, message StoredMessage) (whole StoredMessage, found bool, err error) {
+// errSuperseded means that a message's content can no longer be read. Any claim on the message has ended, too.
+var errSuperseded = errorf(ErrNotFound, "the message was overwritten or deleted before its content was read")
+
+// withContent fetches the content that a response omitted. Errors: errSuperseded.
+func (c *Client) withContent(ctx context.Context, message StoredMessage) (StoredMessage, error) {
 	if message.Size == len(message.Content) {
-		return message, true, nil
+		return message, nil
 	}
 	outside := c.WithRead(AtLeast(message.Version.ModRevision))
 	outside.transaction = nil
-	whole, err = outside.download(ctx, message.ID, message.Size)
-	if errors.Is(err, ErrNotFound) {
-		return StoredMessage{}, false, nil
+	whole, err := outside.download(ctx, message.ID, message.Size)
+	if errors.Is(err, ErrNotFound) || err == nil && whole.Version.ModRevision != message.Version.ModRevision {
+		return StoredMessage{}, errSuperseded
 	}
-	if err != nil || whole.Version.ModRevision != message.Version.ModRevision {
-		return StoredMessage{}, false, err
-	}
-	return whole, true, nil
+	return whole, err
 }

@@ -119,12 +119,10 @@ func pauseAfterEmptyResponse(ctx context.Context, began time.Time) {
 func (m *Mailbox) deliveries(ctx context.Context, claimed []*pb.Delivery) ([]*Delivery, error) {
 	var deliveries []*Delivery
 	for _, delivery := range convertAll(claimed, m.newDelivery) {
-		found, err := delivery.fetchContent(ctx)
-		if err != nil {
-			return nil, err
-		}
-		if found {
+		if err := delivery.fetchContent(ctx); err == nil {
 			deliveries = append(deliveries, delivery)
+		} else if err != errSuperseded {
+			return nil, err
 		}
 	}
 	return deliveries, nil

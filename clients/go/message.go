@@ -129,8 +129,8 @@ func (c *Client) GetMessage(ctx context.Context, id string) (StoredMessage, erro
 		return c.download(ctx, id, stored.Size)
 	}
 	// Streams cannot be part of a transaction, so read the content outside it, and check that its revision matches.
-	whole, found, err := c.withContent(ctx, stored)
-	if err == nil && !found {
+	whole, err := c.withContent(ctx, stored)
+	if err == errSuperseded {
 		err = errorf(ErrTransactionAborted, "the message %s was changed while the transaction read it; begin a new one", id)
 	}
 	return whole, err

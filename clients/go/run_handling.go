@@ -129,16 +129,8 @@ func (w worker) deliver(ctx context.Context, delivery *Delivery) error {
 		return nil
 	}
 	whole := *delivery
-	var found bool
-	err := retryThroughOutage(ctx, func() (err error) {
-		found, err = whole.fetchContent(ctx)
+	if err := retryThroughOutage(ctx, func() error { return whole.fetchContent(ctx) }); err != nil {
 		return err
-	})
-	if err != nil {
-		return err
-	}
-	if !found {
-		return errors.New("the message was overwritten or deleted before its content was read")
 	}
 	return w.repeatOnConflict(ctx, &whole)
 }

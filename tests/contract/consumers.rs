@@ -80,6 +80,23 @@ fn batches_grow_up_to_the_bound_and_carry_the_acknowledgements() {
 }
 
 #[test]
+fn acknowledgements_of_more_bytes_than_one_transaction_may_delete_are_sent_together() {
+    with_messages(0, async |client, mailbox| {
+        for _ in 0..70 {
+            client.mailbox("sender").send("inbox", vec![0; 1_000_000]).await.unwrap();
+        }
+        let consumer = mailbox.consumer(1).unwrap();
+        let mut claims = Vec::new();
+        for _ in 0..70 {
+            claims.push(next(&consumer).await.claim());
+        }
+        claims.into_iter().for_each(|claim| consumer.ack(claim));
+        consumer.close().await.unwrap();
+        assert_eq!(counts(&mailbox).await, [0, 0]);
+    });
+}
+
+#[test]
 fn a_slow_handler_holds_only_its_own_message_and_gets_smaller_batches() {
     with_messages(30, async |_, mailbox| {
         let consumer = mailbox.consumer(8).unwrap();

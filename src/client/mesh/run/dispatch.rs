@@ -123,12 +123,12 @@ impl Dispatcher {
     pub(super) async fn finish(self) {
         let close = async || {
             let Some(consumer) = &self.consumer else { return true };
-            timeout(FINAL_CALL_TIMEOUT, consumer.close()).await.is_ok()
+            matches!(timeout(FINAL_CALL_TIMEOUT, consumer.close()).await, Ok(Ok(())))
         };
         let limit = self.worker.options.shutdown_timeout.saturating_add(FINAL_CALL_TIMEOUT);
         let (_, finished) = tokio::join!(close(), timeout(limit, self.worker.finish_jobs()));
         if finished.is_err() || !close().await {
-            tracing::warn!("the store does not respond, so the last messages will be delivered again");
+            tracing::warn!("the store has not confirmed the last messages, so they will be delivered again");
         }
     }
 }

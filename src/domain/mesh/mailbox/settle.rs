@@ -71,11 +71,9 @@ impl Claims {
         self.claims.len()
     }
 
-    /// Partitions the claims into held and lost ones, and adds guards that the leases of the held ones still exist.
-    /// `now_ms` is the current log time.
-    ///
-    /// Errors: `Refused` if the messages are too large together.
-    fn examine(&self, view: &View, now_ms: u64, write: &mut Write) -> Result<PartitionedClaims> {
+    /// Partitions the claims into held and lost ones, up to `max_bytes` of held messages, and adds guards that the leases of the held
+    /// ones still exist. `now_ms` is the current log time.
+    fn examine(&self, view: &View, now_ms: u64, max_bytes: usize, write: &mut Write) -> Result<PartitionedClaims> {
         let mut examined = PartitionedClaims { held: Vec::with_capacity(self.claims.len()), lost: Vec::new() };
         let mut live_leases = BTreeSet::from([0]);
         let mut bytes = 0;
@@ -93,10 +91,9 @@ impl Claims {
                 examined.lost.push(LostClaim { id: id.clone(), is_in_mailbox: true });
                 continue;
             }
-            // Apply enforces this limit too, but failing here avoids reading all the messages first.
             bytes += message.record.value.len();
-            if bytes > REPLACED_BYTES {
-                return Err(Error::Refused(refusal::describe(&Refusal::TooManyBytes)));
+            if bytes > max_bytes {
+                break;
             }
             if live_leases.insert(lease) {
                 write.guards.push(lease::exists_guard(lease));
@@ -106,14 +103,30 @@ impl Claims {
         Ok(examined)
     }
 
-    /// The messages whose claims are still held. Errors: those of [`examine`](Self::examine).
-    pub(super) fn held(&self, view: &View, now_ms: u64, write: &mut Write) -> Result<Vec<QueuedMessage>> {
-        Ok(self.examine(view, now_ms, write)?.held)
+    /// Errors: `Refused` if the messages are too large together.
+    fn examine_all(&self, view: &View, now_ms: u64, write: &mut Write) -> Result<PartitionedClaims> {
+        // Apply enforces this limit too, but failing here avoids reading all the messages first.
+        let examined = self.examine(view, now_ms, REPLACED_BYTES, write)?;
+        match self.after(&examined) {
+            Some(_) => Err(Error::Refused(refusal::describe(&Refusal::TooManyBytes))),
+            None => Ok(examined),
+        }
     }
 
-    /// The claimed messages. Errors: `NotFound` if a claim is lost; those of [`examine`](Self::examine).
+    /// The claims that were not examined, if there are any.
+    fn after(&self, PartitionedClaims { held, lost }: &PartitionedClaims) -> Option<Self> {
+        let rest = self.claims.get(held.len() + lost.len()..).filter(|rest| !rest.is_empty())?;
+        Some(Self { mailbox: self.mailbox.clone(), claims: rest.to_vec() })
+    }
+
+    /// The messages whose claims are still held. Errors: those of [`examine_all`](Self::examine_all).
+    pub(super) fn held(&self, view: &View, now_ms: u64, write: &mut Write) -> Result<Vec<QueuedMessage>> {
+        Ok(self.examine_all(view, now_ms, write)?.held)
+    }
+
+    /// The claimed messages. Errors: `NotFound` if a claim is lost; those of [`examine_all`](Self::examine_all).
     fn messages(&self, view: &View, now_ms: u64, write: &mut Write) -> Result<Vec<QueuedMessage>> {
-        let PartitionedClaims { held, lost } = self.examine(view, now_ms, write)?;
+        let PartitionedClaims { held, lost } = self.examine_all(view, now_ms, write)?;
         match lost.into_iter().next() {
             Some(LostClaim { id, .. }) => Err(Error::NotFound { kind: kind::CLAIM, name: id }),
             None => Ok(held),
@@ -141,6 +154,8 @@ pub struct Acknowledged {
     pub keys: HashSet<Key>,
     /// The ids of the messages whose claims are lost, and that are still in the mailbox.
     pub lost: Vec<String>,
+    /// The claims that are left for another transaction.
+    pub rest: Option<Claims>,
 }
 
 /// The part of an acknowledgement that changes other records. Errors: `InvalidArgument`.
@@ -173,15 +188,16 @@ pub fn commit(
     Ok((write, receipts))
 }
 
-/// Deletes the messages whose claims are still held. `now_ms` is the current log time. Errors: `Refused` if they are
-/// too large together.
+/// Deletes the messages whose claims are still held, as many as fit into a transaction. `now_ms` is the current log time.
 pub fn ack_held(view: &View, claims: &Claims, now_ms: u64) -> Result<Acknowledged> {
     let mut write = Write::default();
-    let PartitionedClaims { held, lost } = claims.examine(view, now_ms, &mut write)?;
+    let examined = claims.examine(view, now_ms, REPLACED_BYTES / 2, &mut write)?;
+    let rest = claims.after(&examined);
+    let PartitionedClaims { held, lost } = examined;
     delete(view, &mut write, &held)?;
     let keys = held.into_iter().map(|message| message.key).collect();
     let lost = lost.into_iter().filter(|claim| claim.is_in_mailbox).map(|claim| claim.id).collect();
-    Ok(Acknowledged { write, keys, lost })
+    Ok(Acknowledged { write, keys, lost, rest })
 }
 
 fn delete(view: &View, write: &mut Write, acknowledged: &[QueuedMessage]) -> Result<()> {

@@ -15,7 +15,7 @@ use meshstore_domain::{
     mesh::mailbox::{
         Now,
         receive::{self, ClaimSurvey, Claimed, Claiming, Selection},
-        settle::{self, Acknowledged},
+        settle::{self, Acknowledged, Claims},
     },
 };
 use meshstore_platform::sabotage::Bug;
@@ -57,6 +57,8 @@ pub(super) struct Plan {
     pub(super) acknowledged: usize,
     /// The ids of the messages that it cannot acknowledge.
     pub(super) lost: Vec<String>,
+    /// The claims that the next step acknowledges.
+    pub(super) to_acknowledge: Option<Claims>,
 }
 
 /// The state on which the calls are planned.
@@ -93,11 +95,11 @@ impl Planner {
             permit.check_with_lease(view, call.request.lease)?;
         }
         let acknowledge = |claims| settle::ack_held(view, claims, now.log_time_ms);
-        let Acknowledged { write: deletion, keys, lost } =
+        let Acknowledged { write: deletion, keys, lost, rest } =
             call.to_acknowledge.as_ref().map(acknowledge).transpose()?.unwrap_or_default();
-        let receives = call.request.max_messages > 0 && !self.is_cancelled(call);
+        let receives = call.request.max_messages > 0 && rest.is_none() && !self.is_cancelled(call);
         let plan = if receives { self.receive(snapshot, call, &keys)? } else { Plan::default() };
-        Ok(Plan { write: deletion.with(plan.write), acknowledged: keys.len(), lost, ..plan })
+        Ok(Plan { write: deletion.with(plan.write), acknowledged: keys.len(), lost, to_acknowledge: rest, ..plan })
     }
 
     fn receive(&mut self, snapshot: Snapshot<'_>, call: &ReceiveCall, acknowledged: &HashSet<Key>) -> Result<Plan> {

@@ -211,10 +211,10 @@ impl Owner {
         call.rests_until = Instant::now();
         match result {
             Ok(Some(revision)) => {
-                let Plan { mail, requeues, acknowledged, lost, .. } = *plan;
+                let Plan { mail, requeues, acknowledged, lost, to_acknowledge, .. } = *plan;
                 self.queue.activity().acknowledgements.add(acknowledged);
                 call.lost.extend(lost);
-                call.to_acknowledge = None;
+                call.to_acknowledge = to_acknowledge;
                 call.is_confirmed = true;
                 call.may_requeue = !requeues;
                 if mail.is_empty() { self.waiting.push_front(call) } else { self.respond(*call, revision, mail) }

@@ -91,7 +91,7 @@ async fn lose_every_response(size: Size) {
 }
 
 /// A client that leaves the numbering of attempts to its caller.
-async fn connect(nodes: &Nodes) -> Client {
+pub(super) async fn connect(nodes: &Nodes) -> Client {
     nodes.ready().await;
     nodes.client().exactly_once(false).connect().await.unwrap()
 }
@@ -365,7 +365,7 @@ async fn interactive_transaction(script: &mut Script) {
     assert_eq!(script.client.kv("default").increment("batched", 0, None).await.unwrap(), 2);
 }
 
-fn batched(name: &str, request: &Value) -> Value {
+pub(super) fn batched(name: &str, request: &Value) -> Value {
     let input = mapping::method(&path(name)).unwrap().input();
     let request = mapping::to_protobuf(input, request.to_string().as_bytes()).unwrap();
     json!({"method": path(name), "request": BASE64_STANDARD.encode(request)})

@@ -5,6 +5,7 @@
 //! so it uses names of its own (`cases::unique`), and asserts nothing about what others wrote.
 
 mod addresses;
+mod batches;
 mod cases;
 mod conflict_privacy;
 mod consumers;

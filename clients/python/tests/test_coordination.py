@@ -1,6 +1,7 @@
 """Transactions, locks, leases and watches."""
 
 import asyncio
+import contextlib
 import gc
 from concurrent.futures import ThreadPoolExecutor
 
@@ -56,6 +57,21 @@ def test_a_transaction_with_a_failed_write_commits_the_rest_only_on_demand(db, v
     with db.transaction(despite_failures=True) as tx:
         transfer(tx)
     assert values.has("debit")
+
+
+async def test_a_transaction_that_times_out_during_its_only_batch_is_not_reported_as_committed(adb, values):
+    committed = []
+
+    async def write(writer):
+        for turn in range(40):
+            keys = [f"{writer}/{turn}/{number}" for number in range(100)]
+            with contextlib.suppress(meshstore.TransactionAborted):
+                async with adb.transaction(timeout=0.001) as tx:
+                    await tx.namespace(values.name).put_many(dict.fromkeys(keys, 1))
+                committed.append(keys[0])
+
+    await asyncio.gather(*map(write, range(8)))
+    assert [key for key in committed if not values.has(key)] == []
 
 
 @pytest.mark.parametrize(("cancel", "reason"), [(True, "CancelledError"), (False, "still under way")])

@@ -169,13 +169,12 @@ impl<'a> Call<'a> {
         let Method { path, kind, .. } = *method;
         let timeout = self.prepare_attempt(message.len())?;
         let selects_by_id = || message.windows(ID_FIELD.len()).any(|part| part == ID_FIELD);
-        self.may_be_slow =
+        let is_slow =
             message.len() > limits::MULTIPLEXED_BYTES || (WRITES_BY_FILTER.contains(&path) && !selects_by_id());
-        let may_be_slow = self.may_be_slow;
         // A batch may end with a query.
-        self.may_be_slow |= path == v1::BatchRequest::METHOD.path;
+        self.may_be_slow = is_slow || path == v1::BatchRequest::METHOD.path;
         let send = |request, connection: Connection| async move {
-            match may_be_slow {
+            match is_slow {
                 // In the shared stream, a slow call would block all other calls.
                 true => connection.call_unmultiplexed(path, request).await,
                 false => connection.call(path, request).await,

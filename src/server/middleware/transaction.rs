@@ -68,7 +68,7 @@ mod tests {
         };
         assert_eq!(check("Mesh/Transact", None), Ok(None));
         assert_eq!(check("Mesh/PutState", Some("tx-1")), Ok(Some("tx-1".into())));
-        for path in ["Mesh/Transact", "Storage/Clear", "Storage/Commit", "Cluster/Status", "Mesh/StoreLargeMessage"] {
+        for path in ["Storage/Clear", "Storage/Commit", "Cluster/Status", "Mesh/StoreLargeMessage"] {
             let refused = Error::Refused(format!("{path} cannot be part of a transaction"));
             assert_eq!(check(path, Some("tx-1")), Err(refused));
         }

@@ -22,7 +22,7 @@ use crate::{
     execution::{
         Caller, result_lost,
         results::earlier_result,
-        transactions::{BatchProgress, CommitOptions, Options, Transactions},
+        transactions::{BatchProgress, CommitOptions, FailedBatch, Options, Transactions},
     },
     middleware::{
         batched::Batched,
@@ -45,8 +45,10 @@ struct Batch<'a> {
     head: Box<Head>,
     caller: Caller,
     transaction: String,
-    /// Whether this attempt has begun the transaction, and its caller has yet to learn the id.
+    /// Whether this attempt has begun the transaction.
     is_new: bool,
+    /// Whether the caller has the id, without which nobody could end the transaction.
+    is_id_known: bool,
 }
 
 impl handlers::Transactions for Batches {
@@ -64,9 +66,9 @@ impl handlers::Transactions for Batches {
         } else {
             std::mem::take(&mut request.transaction)
         };
-        let mut batch = Batch { node, calls: &self.calls, head, caller, transaction, is_new };
+        let mut batch = Batch { node, calls: &self.calls, head, caller, transaction, is_new, is_id_known: !is_new };
         let response = batch.run(request).await?;
-        batch.is_new &= response.transaction.is_empty();
+        batch.is_id_known |= !response.transaction.is_empty();
         Ok(Response::new(v1::BatchResponse { leader_id: node.id(), ..response }))
     }
 }
@@ -91,7 +93,7 @@ fn check(v1::BatchRequest { calls, commit, .. }: &v1::BatchRequest) -> Result<()
 
 impl Drop for Batch<'_> {
     fn drop(&mut self) {
-        if self.is_new {
+        if !self.is_id_known {
             self.calls.transactions.abandon(&self.transaction);
         }
     }
@@ -103,30 +105,53 @@ impl Batch<'_> {
         let transactions = &self.calls.transactions;
         let v1::BatchRequest { calls, commit, despite_refusals, .. } = request;
         let Some(mut progress) = transactions.begin_batch(*node, caller, transaction).await? else {
-            return match commit {
-                true => Ok(self.commit(&calls, None, despite_refusals).await?),
-                false => Err(transactions.not_open(*node, caller, transaction).into()),
-            };
+            return Ok(self.respond_after_end(&calls, commit).await?);
         };
-        let mut response = self.make_calls(&calls, &mut progress).await?;
-        let has_failed = response.failure.is_some();
-        let is_doomed = has_failed && calls.get(response.responses.len()).is_some_and(|call| call.deferred);
-        if !commit && !is_doomed {
-            return Ok(v1::BatchResponse { transaction: transaction.clone(), ..response });
-        }
-        if !has_failed && (!self.is_new || transactions.has_writes(*node, caller, transaction)) {
-            return Ok(self.commit(&calls, Some(response.responses), despite_refusals).await?);
-        }
-        if commit && self.is_new {
-            // What the calls have found may be the work of an earlier attempt.
-            if let Some(revision) = Transactions::earlier_commit(*node, caller).await? {
-                return Ok(self.earlier_response(&calls, revision).await?);
+        let response = self.make_calls(&calls, &mut progress).await?;
+        let failed_call = response.failure.as_ref().and(calls.get(response.responses.len()));
+        let is_whole = commit && self.is_new;
+        Ok(match failed_call {
+            None if is_whole && transactions.is_read_only(*node, caller, transaction) => {
+                self.end_unwritten(&calls, v1::BatchResponse { revision: node.revision(), ..response }).await?
             }
-            Transactions::confirm(*node, transaction, caller.deadline).await?;
-            response.revision = if has_failed { 0 } else { node.revision() };
+            None if commit => self.commit(&calls, Some(response.responses), despite_refusals).await?,
+            Some(_) if is_whole => self.end_unwritten(&calls, response).await?,
+            Some(call) if commit || call.deferred => self.end_with_failure(response).await,
+            _ => v1::BatchResponse { transaction: transaction.clone(), ..response },
+        })
+    }
+
+    /// Responds for a transaction that is no longer open, which an earlier attempt may have ended.
+    async fn respond_after_end(&self, calls: &[BatchCall], commit: bool) -> Result<v1::BatchResponse> {
+        let Self { node, caller, transaction, .. } = self;
+        let transactions = &self.calls.transactions;
+        match transactions.failed_batch(*node, caller, transaction) {
+            Some(FailedBatch { succeeded, failure, .. }) => Ok(v1::BatchResponse {
+                responses: vec![Bytes::new(); succeeded],
+                failure: Some(failure),
+                ..Default::default()
+            }),
+            None if commit => self.commit(calls, None, false).await,
+            None => Err(transactions.not_open(*node, caller, transaction)),
         }
+    }
+
+    /// Ends a transaction that consists of this batch, and has nothing to commit.
+    async fn end_unwritten(&self, calls: &[BatchCall], response: v1::BatchResponse) -> Result<v1::BatchResponse> {
+        let Self { node, caller, transaction, .. } = self;
+        // What the calls have found may be the work of an earlier attempt.
+        if let Some(revision) = Transactions::earlier_commit(*node, caller).await? {
+            return self.earlier_response(calls, revision).await;
+        }
+        Transactions::confirm(*node, transaction, caller.deadline).await?;
         self.roll_back().await;
         Ok(response)
+    }
+
+    async fn end_with_failure(&self, response: v1::BatchResponse) -> v1::BatchResponse {
+        self.roll_back().await;
+        self.calls.transactions.keep_failure(&self.caller, &self.transaction, &response);
+        response
     }
 
     /// Makes the calls that no earlier attempt has made, up to the first that fails. Errors: those after which the batch is retried.
@@ -137,13 +162,8 @@ impl Batch<'_> {
             progress.is_writing = is_write(call);
             let outcome = self.calls.call(&self.head, &self.transaction, call.clone()).await;
             let answer = match outcome {
-                Ok(answer) => {
-                    if call.deferred {
-                        Bytes::new()
-                    } else {
-                        answer
-                    }
-                }
+                Ok(_) if call.deferred => Bytes::new(),
+                Ok(answer) => answer,
                 Err(status) => {
                     progress.is_writing = false;
                     let error = Error::from(status.clone());
@@ -177,10 +197,11 @@ impl Batch<'_> {
         let kept = responses.as_ref().filter(|_| has_answers(calls));
         let result =
             kept.map(|responses| CallResult { found: results::encode_found(responses), keeps_operations: false });
-        let options = CommitOptions { despite_refusals, result };
+        let is_in_doubt = self.is_new && caller.is_retry();
+        let options = CommitOptions { despite_refusals, result, is_in_doubt };
         let committed = self.calls.transactions.commit_transaction(*node, caller.clone(), transaction, options).await;
         match (committed?, responses) {
-            (revision, Some(responses)) if !(self.is_new && caller.is_retry()) => {
+            (revision, Some(responses)) if !is_in_doubt => {
                 Ok(v1::BatchResponse { revision, responses, ..Default::default() })
             }
             (revision, _) => self.earlier_response(calls, revision).await,

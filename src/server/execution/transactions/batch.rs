@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meshstore_api::{Error, Result, model::ReadMode};
+use meshstore_api::{Error, Result, model::ReadMode, proto::v1};
 use tokio::{sync::OwnedMutexGuard, time::Instant};
 
 use super::{
@@ -22,6 +22,15 @@ pub(crate) struct BatchProgress {
     pub(crate) responses: Vec<Bytes>,
     /// Set while a write is being made. If the batch is dropped then, nobody knows whether that write is part of the transaction.
     pub(crate) is_writing: bool,
+}
+
+/// A batch in which a call has failed.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct FailedBatch {
+    batch: CallId,
+    /// The number of calls before that one.
+    pub(crate) succeeded: usize,
+    pub(crate) failure: v1::CallStatus,
 }
 
 impl Transactions {
@@ -73,10 +82,26 @@ impl Transactions {
         if store.leads() == Some(term) { Ok(()) } else { Err(not_leading()) }
     }
 
-    /// Whether it is open, and has written something.
-    pub(crate) fn has_writes<H: TransactionHost>(&self, store: &H, caller: &Caller, id: &str) -> bool {
+    /// Whether it is open, and has written nothing.
+    pub(crate) fn is_read_only<H: TransactionHost>(&self, store: &H, caller: &Caller, id: &str) -> bool {
         let lookup = self.find(store, id, &caller.principal);
-        matches!(lookup, Ok(Lookup::Open(slot)) if !lock(&slot.transaction).is_read_only())
+        matches!(lookup, Ok(Lookup::Open(slot)) if lock(&slot.transaction).is_read_only())
+    }
+
+    /// Remembers the failure for which a batch has rolled its transaction back.
+    pub(crate) fn keep_failure(&self, caller: &Caller, id: &str, response: &v1::BatchResponse) {
+        let (Some(batch), Some(failure), Ok(id)) = (call_id(caller), response.failure.clone(), id.parse::<Id>()) else {
+            return;
+        };
+        if let Some((_, Ending::RolledBack(cause))) = lock(&self.shared.table).ended.get_mut(&id) {
+            *cause = Some(FailedBatch { batch, succeeded: response.responses.len(), failure });
+        }
+    }
+
+    /// The failure of an earlier attempt of this batch, if that has ended the transaction.
+    pub(crate) fn failed_batch<H: TransactionHost>(&self, store: &H, caller: &Caller, id: &str) -> Option<FailedBatch> {
+        let Ok(Lookup::Ended(Ending::RolledBack(cause))) = self.find(store, id, &caller.principal) else { return None };
+        cause.filter(|failed| Some(failed.batch) == call_id(caller))
     }
 
     /// For a retry that commits nothing: the revision at which an earlier attempt has committed. If none has, none ever will.

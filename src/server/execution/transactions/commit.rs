@@ -32,6 +32,8 @@ pub struct CommitOptions {
     pub despite_refusals: bool,
     /// What the session keeps for a retry.
     pub result: Option<CallResult>,
+    /// Whether an earlier attempt of the call may have committed a transaction of its own.
+    pub is_in_doubt: bool,
 }
 
 impl Transactions {
@@ -49,7 +51,7 @@ impl Transactions {
         store: &H,
         caller: Caller,
         id: &str,
-        CommitOptions { despite_refusals, result }: CommitOptions,
+        CommitOptions { despite_refusals, result, is_in_doubt }: CommitOptions,
     ) -> Result<u64> {
         let lookup = self.find(store, id, &caller.principal)?;
         let Lookup::Open(slot) = lookup else { return self.resolve_repeated_commit(store, &caller, lookup, id).await };
@@ -95,8 +97,7 @@ impl Transactions {
             self.end(&slot, Ending::Committed { revision, proposed: false });
             return Ok(revision);
         }
-        let is_in_doubt = phase != Phase::Open;
-        self.propose_commit(store, &caller, &slot, result, is_in_doubt).await
+        self.propose_commit(store, &caller, &slot, result, is_in_doubt || phase != Phase::Open).await
     }
 
     /// `is_in_doubt`: whether an earlier attempt of the commit may have been applied.
@@ -227,7 +228,7 @@ impl Transactions {
         let lookup = self.find(store, id, &caller.principal)?;
         let Lookup::Open(slot) = lookup else {
             return match lookup {
-                Lookup::Ended(Ending::RolledBack) => Ok(()),
+                Lookup::Ended(Ending::RolledBack(_)) => Ok(()),
                 lookup => Err(lookup.error(id)),
             };
         };
@@ -235,12 +236,12 @@ impl Transactions {
         let phase = lock(&slot.phase).clone();
         match phase {
             Phase::Open => {
-                self.end(&slot, Ending::RolledBack);
+                self.end(&slot, Ending::RolledBack(None));
                 Ok(())
             }
             Phase::InDoubt(call) => Err(ended_error(id, &Ending::Unknown(call))),
             Phase::Ended => match self.find(store, id, &caller.principal)? {
-                Lookup::Ended(Ending::RolledBack) => Ok(()),
+                Lookup::Ended(Ending::RolledBack(_)) => Ok(()),
                 lookup => Err(lookup.error(id)),
             },
         }

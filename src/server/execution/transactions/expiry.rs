@@ -109,7 +109,7 @@ impl Transactions {
     /// Ends a transaction and remembers how.
     pub(super) fn end(&self, slot: &OpenTransaction, ending: Ending) {
         *lock(&slot.phase) = Phase::Ended;
-        if matches!(ending, Ending::RolledBack | Ending::Aborted(_) | Ending::CommitFailed { .. }) {
+        if matches!(ending, Ending::RolledBack(_) | Ending::Aborted(_) | Ending::CommitFailed { .. }) {
             slot.audit_as_failed();
         }
         let mut table = lock(&self.shared.table);

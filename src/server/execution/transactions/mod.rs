@@ -54,7 +54,7 @@ use meshstore_domain::{lock as fencing, transaction::Transaction};
 use meshstore_node::Node;
 use tokio::time::Instant;
 
-pub(crate) use self::batch::BatchProgress;
+pub(crate) use self::batch::{BatchProgress, FailedBatch};
 use self::id::{Id, invalid};
 use self::key_turns::KeyTurns;
 pub use self::{call::TransactionCall, commit::CommitOptions, target::Target};
@@ -155,12 +155,12 @@ struct Table {
 }
 
 /// How a transaction ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 enum Ending {
     /// It was committed. `revision` contains its writes; `proposed` is false if it had none.
     Committed { revision: u64, proposed: bool },
-    /// It was rolled back.
-    RolledBack,
+    /// It was rolled back, by a call or for the failure of a batch. A retry of that batch gets the same failure.
+    RolledBack(Option<FailedBatch>),
     /// It was aborted for this reason, and nothing of it was written.
     Aborted(String),
     /// Its commit failed permanently, and nothing of it was written. A retry of `call` gets the same error.
@@ -413,7 +413,7 @@ impl Lookup {
 fn ended_error(id: &str, ending: &Ending) -> Error {
     match ending {
         Ending::Committed { revision, .. } => invalid(id, &format!("has been committed, at revision {revision}")),
-        Ending::RolledBack => invalid(id, "has been rolled back"),
+        Ending::RolledBack(_) => invalid(id, "has been rolled back"),
         Ending::Aborted(reason) => Error::TransactionAborted(reason.clone()),
         Ending::CommitFailed { error: error @ Error::TransactionAborted(_), .. } => error.clone(),
         Ending::CommitFailed { error, .. } => {

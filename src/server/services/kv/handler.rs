@@ -353,7 +353,7 @@ impl<H: TransactionHost> StorageService for Handler<'_, H> {
     async fn commit(self, request: v1::CommitTransactionRequest) -> Result<v1::WriteResponse> {
         let v1::CommitTransactionRequest { attempt, transaction, despite_refusals } = request;
         let caller = self.call.caller(attempt)?;
-        let options = CommitOptions { despite_refusals, result: None };
+        let options = CommitOptions { despite_refusals, ..CommitOptions::default() };
         let revision = self.transactions.commit_transaction(self.store, caller, &transaction, options).await?;
         Ok(v1::WriteResponse { revision, leader_id: self.store.id() })
     }

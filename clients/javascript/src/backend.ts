@@ -6,6 +6,7 @@ import {
   create,
   type DescMessage,
   type DescMethodUnary,
+  type Message,
   type MessageInitShape,
   type MessageShape,
 } from '@bufbuild/protobuf';
@@ -37,6 +38,7 @@ export const PAGE_LIMIT = 1_000;
 
 /** Optional per-call controls. */
 export interface CallControl {
+  transactionId?: string;
   /** Aborted when the caller stops waiting. A backend that retries makes no further attempt; others may ignore it. */
   signal?: AbortSignal;
   /** A write is refused unless this lock is held. Only with `abilities.locks`. */
@@ -46,11 +48,8 @@ export interface CallControl {
 }
 
 /** What a call inherits from its handle. */
-export interface CallContext {
-  transactionId?: string;
+export interface CallContext extends Omit<CallControl, 'signal'> {
   signals?: Signals;
-  fence?: Fence;
-  trace?: TraceContext;
 }
 
 export interface Backend {
@@ -59,13 +58,8 @@ export interface Backend {
   /** The maximum number of items that a page may have. */
   readonly pageLimit: number;
 
-  /** Makes a call, in a transaction if one is given. A write is executed at most once. Throws `MeshstoreError`. */
-  call<I extends DescMessage, O extends DescMessage>(
-    method: DescMethodUnary<I, O>,
-    request: MessageShape<I>,
-    transactionId?: string,
-    control?: CallControl,
-  ): Promise<MessageShape<O>>;
+  /** Makes a call. A write is executed at most once. Throws `MeshstoreError`. */
+  call(method: DescMethodUnary, request: Message, control?: CallControl): Promise<Message>;
 
   /** Streams `started`, and then each change once and in order, until the signal ends it. Absent without `abilities.watch`. */
   watch?(request: WatchRequest, signal: AbortSignal): AsyncGenerator<WatchResponse, void>;
@@ -111,10 +105,19 @@ export class Connection {
     this.checkOpen();
     if (transactionId !== undefined) this.need('transactions');
     const buffer = this.bufferOf(transactionId);
-    if (buffer) return buffer.call(method, create(method.input, request), context);
+    if (buffer) return buffer.call(method, create(method.input, request), context) as Promise<MessageShape<O>>;
     const send = (signal?: AbortSignal): Promise<MessageShape<O>> =>
-      this.track(this.backend.call(method, create(method.input, request), transactionId, { signal, fence, trace }));
+      this.track(this.callDirectly(method, request, { transactionId, signal, fence, trace }));
     return signals ? abortable(signals, send) : send();
+  }
+
+  /** Calls the backend without any checks, so it also works while the store is closing. */
+  callDirectly<I extends DescMessage, O extends DescMessage>(
+    method: DescMethodUnary<I, O>,
+    request: MessageInitShape<I>,
+    control?: CallControl,
+  ): Promise<MessageShape<O>> {
+    return this.backend.call(method, create(method.input, request), control) as Promise<MessageShape<O>>;
   }
 
   /** The buffer of a transaction, if it has one. Throws `Refused` for a local id that means nothing here. */

@@ -8,11 +8,9 @@ import {
   fromBinary,
   isMessage,
   toBinary,
-  type DescMessage,
   type DescMethodUnary,
   type Message,
   type MessageInitShape,
-  type MessageShape,
 } from '@bufbuild/protobuf';
 
 import type { CallContext, Connection } from './backend.js';
@@ -79,25 +77,21 @@ export class TransactionBuffer {
   }
 
   /** Makes a call in a batch, or defers it, if that saves a round trip. */
-  async call<I extends DescMessage, O extends DescMessage>(
-    method: DescMethodUnary<I, O>,
-    request: MessageShape<I>,
-    context: CallContext,
-  ): Promise<MessageShape<O>> {
+  async call(method: DescMethodUnary, request: Message, context: CallContext): Promise<Message> {
     const { signals = [] } = context;
     throwIfAborted(signals);
     const canJoin = this.accepts(context);
     const blind = canJoin ? blindResponse(request) : undefined;
     if (blind) {
       this.defer({ method, request });
-      return blind as MessageShape<O>;
+      return blind;
     }
     const { responses, failure } = await this.#inTurn(signals, async () => {
       if (this.#id && this.#deferred.length === 0) return { responses: [] };
       return this.#send(canJoin ? [{ method, request }] : [], { signals });
     });
     if (failure) throw failure;
-    if (responses[0]) return responses[0] as MessageShape<O>;
+    if (responses[0]) return responses[0];
     this.#checkOpen();
     return this.#connection.call(method, request, { ...context, transactionId: this.#id });
   }
@@ -126,11 +120,7 @@ export class TransactionBuffer {
     await this.#lastTurn;
     const transaction = this.#id;
     this.#id = '';
-    if (transaction) {
-      // Directly on the backend, since the store may be closing.
-      const { rollback } = v1.Storage.method;
-      await this.#connection.backend.call(rollback, create(rollback.input, { transaction }));
-    }
+    if (transaction) await this.#connection.callDirectly(v1.Storage.method.rollback, { transaction });
     if (end instanceof TransactionAborted) throw end;
   }
 

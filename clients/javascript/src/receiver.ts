@@ -77,14 +77,13 @@ export class Receiver {
 
   /** Only acknowledges. It also works while the store is closing. */
   acknowledge(claims: Claim[]): Promise<ConsumeResponse> {
-    const request = create(method.consume.input, { mailbox: this.mailbox, acknowledge: claims });
-    return this.connection.backend.call(method.consume, request, undefined, { fence: this.#scope.settings.fence });
+    const request = { mailbox: this.mailbox, acknowledge: claims };
+    return this.connection.callDirectly(method.consume, request, { fence: this.#scope.settings.fence });
   }
 
   /** Releases messages without counting a delivery. It also works while the store is closing. */
   async release(what: { claims: Claim[] } | { requestId: bigint }): Promise<void> {
-    const request = create(method.release.input, { mailbox: this.mailbox, ...what });
-    await this.connection.backend.call(method.release, request);
+    await this.connection.callDirectly(method.release, { mailbox: this.mailbox, ...what });
   }
 
   async #claim<Response extends { deliveries: DeliveryMessage[] }>(
@@ -154,7 +153,7 @@ export class Receiver {
       await this.release({ claims });
     } catch {
       const request = { mailbox: this.mailbox, claims, reason: 'the consumer had stopped waiting' };
-      await this.connection.backend.call(method.nack, create(method.nack.input, request));
+      await this.connection.callDirectly(method.nack, request);
     }
   }
 }

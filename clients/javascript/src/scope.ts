@@ -88,8 +88,9 @@ export class Scope {
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
   ): Promise<MessageShape<O>> {
-    if (this.settings.snapshot) return this.settings.snapshot.read(this.connection, method, request, this.settings);
-    return this.connection.call(method, request, this.settings);
+    const { connection, settings } = this;
+    if (!settings.snapshot) return connection.call(method, request, settings);
+    return settings.snapshot.read((read) => connection.call(method, { ...request, read }, settings));
   }
 
   /** Prepares a result for `JSON.stringify`, unless the store has the option `plainResults`. */

@@ -1,8 +1,5 @@
 // Several reads at one revision. Unlike a transaction they have no read set, so there is no limit to what they read.
 
-import type { DescMessage, DescMethodUnary, MessageInitShape, MessageShape } from '@bufbuild/protobuf';
-
-import type { CallContext, Connection } from './backend.js';
 import { expected } from './errors.js';
 import type { ReadHeader } from './generated/meshstore/v1/common_pb.js';
 
@@ -19,14 +16,8 @@ export class Snapshot {
    * Makes a read. The first one chooses the revision, so it must end before another begins. Throws `ViewTooOld` if the store no
    * longer keeps that revision.
    */
-  async read<I extends DescMessage, O extends DescMessage>(
-    connection: Connection,
-    method: DescMethodUnary<I, O>,
-    request: MessageInitShape<I>,
-    context: CallContext,
-  ): Promise<MessageShape<O>> {
-    const read = { revision: this.#revision, keep: this.#keep };
-    const response = await connection.call(method, { ...request, read }, context);
+  async read<R>(call: (read: { revision?: bigint; keep: boolean }) => Promise<R>): Promise<R> {
+    const response = await call({ revision: this.#revision, keep: this.#keep });
     this.#revision ??= expected((response as { header?: ReadHeader }).header).revision;
     return response;
   }

@@ -1,7 +1,5 @@
 // Interactive transactions: begin, commit, rollback and retries, with errors as exceptions.
 
-import { create } from '@bufbuild/protobuf';
-
 import { TransactionBuffer } from './buffer.js';
 import { expected, TransactionAborted } from './errors.js';
 import { Isolation, Storage as Service, type BeginTransactionResponse } from './generated/meshstore/v1/storage_pb.js';
@@ -141,8 +139,7 @@ function beginUnlessAborted({ connection, signals }: Scope, request: object): Pr
   return connection.interruptible(begin, {
     signals,
     undo: async ({ transaction }) => {
-      // Directly on the backend, since the store may be closing.
-      await connection.backend.call(method.rollback, create(method.rollback.input, { transaction }));
+      await connection.callDirectly(method.rollback, { transaction });
     },
   });
 }

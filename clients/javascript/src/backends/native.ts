@@ -1,6 +1,6 @@
 // The backends of Node.js: the Rust client, and the Rust stores in memory, in a directory and in an SQLite file.
 
-import { fromBinary, toBinary, type DescMessage, type DescMethodUnary, type MessageShape } from '@bufbuild/protobuf';
+import { fromBinary, toBinary, type DescMethodUnary, type Message } from '@bufbuild/protobuf';
 
 import { PAGE_LIMIT, type Abilities, type Backend, type CallControl } from '../backend.js';
 import { fromEncodedStatus, invalid } from '../errors.js';
@@ -55,23 +55,13 @@ class NativeBackend implements Backend {
     this.#tracing = isCluster ? { traceparent: options.traceparent, tracestate: options.tracestate } : {};
   }
 
-  async call<I extends DescMessage, O extends DescMessage>(
-    method: DescMethodUnary<I, O>,
-    request: MessageShape<I>,
-    transactionId?: string,
-    control?: CallControl,
-  ): Promise<MessageShape<O>> {
+  async call(method: DescMethodUnary, request: Message, control: CallControl = {}): Promise<Message> {
     const path = `/${method.parent.typeName}/${method.name}`;
     const encoded = toBinary(method.input, request);
-    const { traceparent, tracestate } = currentTrace(this.#tracing, control?.trace);
-    const response = await this.#store.call(
-      path,
-      encoded,
-      transactionId,
-      traceparent,
-      tracestate,
-      nativeControl(control),
-    );
+    const { transactionId, trace } = control;
+    const { traceparent, tracestate } = currentTrace(this.#tracing, trace);
+    const handle = nativeControl(control);
+    const response = await this.#store.call(path, encoded, transactionId, traceparent, tracestate, handle);
     return fromBinary(method.output, unwrap(response));
   }
 
@@ -93,7 +83,7 @@ class NativeBackend implements Backend {
   }
 }
 
-function nativeControl({ signal, fence }: CallControl = {}): NativeCallControl | undefined {
+function nativeControl({ signal, fence }: CallControl): NativeCallControl | undefined {
   if (!signal && !fence) return undefined;
   const control = new (addon().CallControl)(fence && toBinary(FenceSchema, fence));
   signal?.addEventListener('abort', () => control.abort());

@@ -5,22 +5,15 @@
 // order, and never sees a rejected write. Without a watch, writes run concurrently as usual.
 // When a watched value is due to expire, its key is read in the same way.
 
-import {
-  create,
-  isMessage,
-  type DescMessage,
-  type DescMethodUnary,
-  type Message,
-  type MessageInitShape,
-  type MessageShape,
-} from '@bufbuild/protobuf';
+import { isMessage, type DescMethodUnary, type Message } from '@bufbuild/protobuf';
 
-import type { Abilities, Backend } from '../backend.js';
+import { Connection, type Abilities, type Backend, type CallControl } from '../backend.js';
 import { expected, InvalidArgument, NotFound, refused } from '../errors.js';
 import * as v1 from '../generated/meshstore/v1/storage_pb.js';
 import type { WatchRequest, WatchResponse } from '../generated/meshstore/v1/watch_pb.js';
 import { pages, type PageRequest } from '../pages.js';
 import { page } from '../results.js';
+import { Scope } from '../scope.js';
 import type { Page } from '../types.js';
 import { Observer, type WriteTarget } from './observer.js';
 
@@ -36,6 +29,8 @@ export class Observed implements Backend {
   readonly abilities: Abilities;
   readonly pageLimit: number;
   readonly #store: Backend;
+  /** For the reads of the watches themselves. */
+  readonly #reader: Scope;
   readonly #observers = new Set<Observer>();
   /** The writes that began while no watch was open. A new watch waits for them. */
   readonly #unobserved = new Set<Promise<unknown>>();
@@ -48,14 +43,11 @@ export class Observed implements Backend {
     this.abilities = { ...store.abilities, watch: true };
     this.pageLimit = store.pageLimit;
     this.#store = store;
+    this.#reader = new Scope(new Connection(store));
   }
 
-  async call<I extends DescMessage, O extends DescMessage>(
-    method: DescMethodUnary<I, O>,
-    request: MessageShape<I>,
-    transactionId?: string,
-  ): Promise<MessageShape<O>> {
-    const call = (): Promise<MessageShape<O>> => this.#store.call(method, request, transactionId);
+  async call(method: DescMethodUnary, request: Message, { transactionId }: CallControl = {}): Promise<Message> {
+    const call = (): Promise<Message> => this.#store.call(method, request, { transactionId });
     if (isMessage(request, v1.RollbackTransactionRequestSchema))
       return call().finally(() => this.#forgetTransaction(request.transaction));
     if (isMessage(request, v1.CommitTransactionRequestSchema)) {
@@ -84,7 +76,7 @@ export class Observed implements Backend {
     await this.#serialize(async () => {
       await Promise.allSettled(this.#unobserved);
       // This read also checks the name of the namespace.
-      await this.#callStore(calls.count, { namespace: observer.namespace });
+      await this.#reader.call(calls.count, { namespace: observer.namespace });
       // This comes first, so that no value of the content expires unnoticed.
       await this.#trackExpiries(observer);
       const content = request.start.case === 'current' ? await this.#content(observer) : [];
@@ -128,7 +120,7 @@ export class Observed implements Backend {
   async #trackExpiries(observer: Observer): Promise<void> {
     const { namespace, pattern } = observer;
     const read = async (part: PageRequest): Promise<Page<string>> => {
-      const response = await this.#callStore(calls.list, { namespace, pattern, ...part });
+      const response = await this.#reader.call(calls.list, { namespace, pattern, ...part });
       return page(response.keys, response);
     };
     const track = async ({ key, remainingMs }: v1.ValueTimeToLive): Promise<void> => {
@@ -137,7 +129,7 @@ export class Observed implements Backend {
     };
     for await (const keys of pages(read, { pageLimit: this.pageLimit })) {
       if (keys.length === 0) continue;
-      const { values } = await this.#callStore(calls.getTimeToLive, { namespace, keys });
+      const { values } = await this.#reader.call(calls.getTimeToLive, { namespace, keys });
       await Promise.all(values.filter(({ remainingMs }) => remainingMs > 0n).map(track));
     }
   }
@@ -178,7 +170,7 @@ export class Observed implements Backend {
   async #read({ namespace, key }: WriteTarget): Promise<v1.StorageEntry | undefined> {
     if (key === undefined) return undefined;
     try {
-      return (await this.#callStore(calls.get, { namespace, key })).entry;
+      return (await this.#reader.call(calls.get, { namespace, key })).entry;
     } catch (error) {
       if (error instanceof NotFound || error instanceof InvalidArgument) return undefined;
       throw error;
@@ -188,14 +180,14 @@ export class Observed implements Backend {
   async #readWithTtl(target: WriteTarget): Promise<{ now?: v1.StorageEntry; remainingMs?: bigint }> {
     const now = await this.#read(target);
     if (!now) return {};
-    const { values } = await this.#callStore(calls.getTimeToLive, { namespace: target.namespace, keys: [now.key] });
+    const { values } = await this.#reader.call(calls.getTimeToLive, { namespace: target.namespace, keys: [now.key] });
     // A value that has expired between the two reads is due at once.
     return { now, remainingMs: values[0]?.remainingMs ?? 1n };
   }
 
   async #content(observer: Observer): Promise<v1.StorageEntry[]> {
     const read = async (part: PageRequest): Promise<Page<v1.StorageEntry>> => {
-      const response = await this.#callStore(calls.query, { namespace: observer.namespace, ...part });
+      const response = await this.#reader.call(calls.query, { namespace: observer.namespace, ...part });
       return page(response.entries, response);
     };
     const content: v1.StorageEntry[] = [];
@@ -206,14 +198,7 @@ export class Observed implements Backend {
   }
 
   async #revision(): Promise<bigint> {
-    return expected((await this.#callStore(calls.list, { limit: 0 })).header).revision;
-  }
-
-  #callStore<I extends DescMessage, O extends DescMessage>(
-    method: DescMethodUnary<I, O>,
-    request: MessageInitShape<I>,
-  ): Promise<MessageShape<O>> {
-    return this.#store.call(method, create(method.input, request));
+    return expected((await this.#reader.call(calls.list, { limit: 0 })).header).revision;
   }
 }
 

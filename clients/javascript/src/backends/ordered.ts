@@ -3,43 +3,26 @@
 //
 // Consecutive reads run together, and so do consecutive writes, which the layered backend commits in their order.
 
-import type { DescMessage, DescMethodUnary, MessageShape } from '@bufbuild/protobuf';
+import { isWrite, type Backend } from '../backend.js';
 
-import { isWrite, type Abilities, type Backend, type CallControl } from '../backend.js';
-import type { LayeredBackend } from './layered/backend.js';
-
-export class Ordered implements Backend {
-  readonly name: string;
-  readonly abilities: Abilities;
-  readonly pageLimit: number;
-  readonly #store: LayeredBackend;
+export function ordered(store: Backend): Backend {
   /** Each promise settles when all reads, or all writes, issued so far have finished. */
-  readonly #ended = { reads: Promise.resolve(), writes: Promise.resolve() };
+  const ended = { reads: Promise.resolve(), writes: Promise.resolve() };
 
-  constructor(store: LayeredBackend) {
-    this.name = store.name;
-    this.abilities = store.abilities;
-    this.pageLimit = store.pageLimit;
-    this.#store = store;
-  }
-
-  call<I extends DescMessage, O extends DescMessage>(
-    method: DescMethodUnary<I, O>,
-    request: MessageShape<I>,
-    transactionId?: string,
-    control?: CallControl,
-  ): Promise<MessageShape<O>> {
-    const kind = isWrite(method) ? 'writes' : 'reads';
-    const earlier = kind === 'writes' ? this.#ended.reads : this.#ended.writes;
-    const response = earlier.then(() => {
-      control?.signal?.throwIfAborted();
-      return this.#store.call(method, request, transactionId, control);
-    });
-    this.#ended[kind] = Promise.allSettled([this.#ended[kind], response]).then(() => undefined);
-    return response;
-  }
-
-  close(): Promise<void> {
-    return this.#store.close();
-  }
+  return {
+    name: store.name,
+    abilities: store.abilities,
+    pageLimit: store.pageLimit,
+    call(method, request, control) {
+      const kind = isWrite(method) ? 'writes' : 'reads';
+      const earlier = kind === 'writes' ? ended.reads : ended.writes;
+      const response = earlier.then(() => {
+        control?.signal?.throwIfAborted();
+        return store.call(method, request, control);
+      });
+      ended[kind] = Promise.allSettled([ended[kind], response]).then(() => undefined);
+      return response;
+    },
+    close: () => store.close(),
+  };
 }

@@ -1,6 +1,6 @@
 // The cluster backend that uses `fetch` and the Connect protocol.
 
-import { toBinary, type DescMessage, type DescMethodUnary, type MessageShape } from '@bufbuild/protobuf';
+import { toBinary, type DescMethodUnary, type Message } from '@bufbuild/protobuf';
 
 import { isWrite, PAGE_LIMIT, type Backend, type CallControl } from '../../backend.js';
 import { DeadlineExceeded, invalid, Unavailable } from '../../errors.js';
@@ -61,16 +61,11 @@ export class ConnectBackend implements Backend {
     return new ConnectBackend(nodes);
   }
 
-  async call<I extends DescMessage, O extends DescMessage>(
-    method: DescMethodUnary<I, O>,
-    request: MessageShape<I>,
-    transactionId?: string,
-    control?: CallControl,
-  ): Promise<MessageShape<O>> {
+  async call(method: DescMethodUnary, request: Message, control?: CallControl): Promise<Message> {
     const bytes = toBinary(method.input, request).length;
     if (bytes > MAX_REQUEST_BYTES)
       throw invalid('request', `must be at most ${MAX_REQUEST_BYTES} bytes (it has ${bytes})`);
-    const call = this.#nodes.begin({ writes: isWrite(method), transactionId, ...control });
+    const call = this.#nodes.begin({ writes: isWrite(method), ...control });
     if (!call.writes) return this.#nodes.send(method, () => request, call);
     for (let sessions = 1; ; sessions += 1) {
       const opening = (this.#session ??= this.#openSession(call));

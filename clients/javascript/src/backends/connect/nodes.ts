@@ -62,7 +62,6 @@ export interface Call extends CallControl {
   writes: boolean;
   /** Whether an attempt that got no response may have been applied. */
   mayHaveApplied: boolean;
-  transactionId?: string;
   /** How much longer than others the call may take, because of its size. */
   transferMs?: number;
 }

@@ -17,7 +17,7 @@ import {
   type Range,
   type Reading,
 } from '../layered/database.js';
-import { Ordered } from '../ordered.js';
+import { ordered } from '../ordered.js';
 import { convertFirstFormat, FIRST_FORMAT_STORES, type Upgrade } from './indexeddb-upgrade.js';
 
 const STORE = 'meshstore';
@@ -34,7 +34,7 @@ export async function openIndexedDb(name: string): Promise<Backend> {
     isBounded: false,
     secrets: [],
   });
-  return new Ordered(store);
+  return ordered(store);
 }
 
 class IndexedDbBackend implements Database {

@@ -7,15 +7,7 @@
 //
 // There are no indexes, older versions, watches, collections or mailboxes.
 
-import {
-  create,
-  isMessage,
-  type DescMessage,
-  type DescMethodUnary,
-  type Message,
-  type MessageInitShape,
-  type MessageShape,
-} from '@bufbuild/protobuf';
+import { create, isMessage, type DescMethodUnary, type Message } from '@bufbuild/protobuf';
 
 import { PAGE_LIMIT, type Abilities, type Backend, type CallControl } from '../../backend.js';
 import { refused, ViewTooOld } from '../../errors.js';
@@ -84,12 +76,7 @@ export class LayeredBackend implements Backend {
     }
   }
 
-  async call<I extends DescMessage, O extends DescMessage>(
-    method: DescMethodUnary<I, O>,
-    request: MessageShape<I>,
-    transactionId?: string,
-    control?: CallControl,
-  ): Promise<MessageShape<O>> {
+  async call(method: DescMethodUnary, request: Message, { transactionId, signal }: CallControl = {}): Promise<Message> {
     const { deadlineMs } = this.#settings;
     const call = callOf(method, request, this.#settings);
     const dispatch = (deadline: Deadline): Promise<object> => {
@@ -97,10 +84,10 @@ export class LayeredBackend implements Backend {
       if (transactionId !== undefined) return this.#transactions.call(transactionId, call, deadline);
       return call.isWrite ? this.#write(call, deadline) : deadline.retry(() => this.#read(call, deadline));
     };
-    const response = await Deadline.run(deadlineMs, dispatch, control?.signal);
+    const response = await Deadline.run(deadlineMs, dispatch, signal);
     // The call has succeeded. What cannot be removed now is left to the next sweep.
     if (call?.leavesGarbage) await Deadline.run(deadlineMs, () => this.#sweeper.removeGarbage()).catch(() => undefined);
-    return create(method.output, response as MessageInitShape<O>);
+    return create(method.output, { ...response });
   }
 
   async close(): Promise<void> {

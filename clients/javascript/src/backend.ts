@@ -20,9 +20,8 @@ import type { TraceContext } from './trace.js';
 import { abortable, onAbort, throwIfAborted, type Signals } from './waiting.js';
 import { WriteTracker } from './writes.js';
 
-/** A backend's capabilities beyond values, namespaces, metadata and queries. */
+/** A backend's capabilities beyond values, namespaces, metadata, queries and transactions. */
 export interface Abilities {
-  transactions: boolean;
   indexes: boolean;
   history: boolean;
   watch: boolean;
@@ -103,7 +102,6 @@ export class Connection {
   ): Promise<MessageShape<O>> {
     const { transactionId, signals, fence, trace } = context;
     this.checkOpen();
-    if (transactionId !== undefined) this.need('transactions');
     const buffer = this.bufferOf(transactionId);
     if (buffer) return buffer.call(method, create(method.input, request), context) as Promise<MessageShape<O>>;
     const send = (signal?: AbortSignal): Promise<MessageShape<O>> =>

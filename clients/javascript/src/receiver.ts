@@ -97,6 +97,7 @@ export class Receiver {
       return await this.connection.interruptible(async () => this.#withContent(await call(request), wanted), {
         signals: [...this.#scope.signals, ...signals],
         cancel,
+        // The cancellation may overtake the request.
         undo: ({ deliveries }) => this.#giveBack(deliveries),
       });
     } catch (error) {
@@ -142,19 +143,9 @@ export class Receiver {
     return true;
   }
 
-  /**
-   * Releases the messages of a response that arrived despite cancellation, because the cancellation overtook the
-   * request or the node is too old to support Release.
-   */
+  /** Releases messages that the caller will not get. */
   async #giveBack(deliveries: DeliveryMessage[]): Promise<void> {
-    if (deliveries.length === 0) return;
-    const claims = deliveries.map(claimOf);
-    try {
-      await this.release({ claims });
-    } catch {
-      const request = { mailbox: this.mailbox, claims, reason: 'the consumer had stopped waiting' };
-      await this.connection.callDirectly(method.nack, request);
-    }
+    if (deliveries.length > 0) await this.release({ claims: deliveries.map(claimOf) });
   }
 }
 

@@ -36,7 +36,7 @@ const LOCAL_SERVICE = 'app';
 export class Storage {
   readonly supportsQuery = true;
   readonly supportsMetadata = true;
-  readonly supportsTransactions: boolean;
+  readonly supportsTransactions = true;
   readonly supportsIndexes: boolean;
   readonly supportsHistory: boolean;
   readonly supportsWatch: boolean;
@@ -62,7 +62,6 @@ export class Storage {
     this.#scope = scope;
     this.#options = options;
     this.#service = ('service' in options && options.service) || (options.backend === 'cluster' ? '' : LOCAL_SERVICE);
-    this.supportsTransactions = backend.abilities.transactions;
     this.supportsIndexes = backend.abilities.indexes;
     this.supportsHistory = backend.abilities.history;
     this.supportsWatch = backend.abilities.watch;

@@ -31,7 +31,6 @@ export class Transactions {
 
   /** Begins a transaction whose id other stores and processes can use too. Each of its calls is a round trip. */
   async begin(options: TransactionOptions = {}): Promise<Begun> {
-    this.#scope.connection.need('transactions');
     const { scope, ...request } = this.#scope.forCall(options, BEGIN);
     const { transaction, revision, expiresInMs } = await beginUnlessAborted(scope, request);
     return this.#scope.result({ transactionId: transaction, revision, expiresInMs: Number(expiresInMs) });
@@ -44,7 +43,6 @@ export class Transactions {
    * `AlreadyExists`, `ConditionFailed` or `NotFound` does not count, nor do the keys that `perKey` leaves out.
    */
   async commit(id: string, options: { despiteFailures?: boolean } & Abortable = {}): Promise<bigint> {
-    this.#scope.connection.need('transactions');
     const transaction = transactionId(id, 'transactionId');
     const { scope, despiteFailures } = this.#scope.forCall(options, { despiteFailures: flag });
     const { failure, hasUnmetCondition } = await abortable(scope.signals, () => scope.connection.writes.outcome(id));
@@ -64,7 +62,6 @@ export class Transactions {
   }
 
   async rollback(id: string, options: AbortableOrIndex = {}): Promise<void> {
-    this.#scope.connection.need('transactions');
     const scope = this.#scope.until(options);
     const transaction = transactionId(id, 'transactionId');
     const buffer = scope.connection.bufferOf(transaction);

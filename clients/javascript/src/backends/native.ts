@@ -42,7 +42,6 @@ class NativeBackend implements Backend {
     const isCluster = options.backend === 'cluster';
     this.name = options.backend;
     this.abilities = {
-      transactions: true,
       indexes: true,
       history: true,
       watch: isCluster,

@@ -23,7 +23,6 @@ const MAX_REQUEST_BYTES = (4 << 20) + (64 << 10);
 export class ConnectBackend implements Backend {
   readonly name = 'cluster';
   readonly abilities = {
-    transactions: true,
     indexes: true,
     history: true,
     watch: true,

@@ -44,7 +44,6 @@ export class LayeredBackend implements Backend {
   private constructor(database: Database, settings: Settings & Properties) {
     this.name = database.name;
     this.abilities = {
-      transactions: true,
       indexes: false,
       history: false,
       watch: false,

@@ -26,9 +26,9 @@ export interface BatchAnswer {
  */
 export async function answer<Result, Empty>(
   scope: Scope,
-  call: () => Promise<Result>,
+  options: Abortable | null,
   empty: Empty,
-  options?: Abortable | null,
+  call: () => Promise<Result>,
 ): Promise<Answer<Result, Empty>> {
   const signal = options?.signal;
   const wasAborted = signal?.aborted;

@@ -157,12 +157,10 @@ export class Storage {
     key: string,
     options: CallOptions & t.GetOptions = {},
   ): Promise<Answer<{ data: T; metadata?: t.Metadata; info: t.Info }>> {
-    const read = async (): Promise<{ data: T; metadata?: t.Metadata; info: t.Info }> => {
-      const [values, rest] = this.#splitOptions<T, t.GetOptions>(options);
+    return this.#read(options, {}, async (values: Namespace<T>, rest) => {
       const { value: data, metadata, info } = await values.getEntry(key, rest);
       return { data, ...(metadata && { metadata }), info };
-    };
-    return answer(this.#scope, read, {}, options);
+    });
   }
 
   set(key: string, value: unknown, options: CallOptions & t.SetOptions = {}): Promise<Answer<t.Saved>> {
@@ -175,12 +173,9 @@ export class Storage {
   }
 
   has(key: string, options: CallOptions = {}): Promise<Answer<{ exists: boolean }, { exists: boolean }>> {
-    return answer(
-      this.#scope,
-      async () => ({ exists: await this.#namespaceOf(options).has(key) }),
-      { exists: false },
-      options,
-    );
+    return answer(this.#scope, options, { exists: false }, async () => ({
+      exists: await this.#namespaceOf(options).has(key),
+    }));
   }
 
   /** Adds to a number, atomically. `data` is the sum. A missing value counts as 0. */
@@ -194,13 +189,12 @@ export class Storage {
 
   /** The milliseconds until a value expires, or `null` if it never does. A missing key fails with `NotFound`. */
   timeToLive(key: string, options: CallOptions = {}): Promise<Answer<{ ttlMs: number | null }>> {
-    const read = async (): Promise<{ ttlMs: number | null }> => {
+    return answer(this.#scope, options, {}, async () => {
       const values = this.#namespaceOf(options);
       const ttlMs = await values.timeToLive(key);
-      if (ttlMs === undefined) throw notFound('value', `${key} in namespace ${values.name}`);
+      if (ttlMs === undefined) throw missingValue(values, key);
       return { ttlMs };
-    };
-    return answer(this.#scope, read, {}, options);
+    });
   }
 
   /** Reads up to 1,000 values at one revision. Keys without a value are in `errors`, and the call is still a success. */
@@ -208,20 +202,16 @@ export class Storage {
     keys: readonly string[],
     options: CallOptions & t.GetManyOptions = {},
   ): Promise<Answer<Values<T>, { data: Map<string, T> }>> {
-    const read = async (): Promise<Values<T>> => {
-      const [values, rest] = this.#splitOptions<T, t.GetManyOptions>(options);
+    return this.#read(options, { data: new Map<string, T>() }, async (values: Namespace<T>, rest) => {
       const { entries, missing } = await values.getEntries(keys, rest);
       const found: Values<T> = { data: this.#scope.result(new Map(entries.map(({ key, value }) => [key, value]))) };
       if (rest.includeMetadata)
         found.metadata = this.#scope.result(new Map(entries.map(({ key, metadata = {} }) => [key, metadata])));
       if (missing.length > 0) {
-        found.errors = this.#scope.result(
-          new Map(missing.map((key) => [key, notFound('value', `${key} in namespace ${values.name}`)])),
-        );
+        found.errors = this.#scope.result(new Map(missing.map((key) => [key, missingValue(values, key)])));
       }
       return found;
-    };
-    return answer(this.#scope, read, { data: new Map<string, T>() }, options);
+    });
   }
 
   /** Writes up to 1,024 values at one revision: all or none, or with `perKey` those that can be written. */
@@ -241,33 +231,25 @@ export class Storage {
 
   /** Lists all keys, or `limit` of them, ordered by their bytes. */
   list(options: CallOptions & t.ListOptions = {}): Promise<Answer<{ keys: string[] }, { keys: string[] }>> {
-    const read = async (): Promise<{ keys: string[] }> => {
-      const [values, rest] = this.#splitOptions<unknown, t.ListOptions>(options);
-      return { keys: await values.list(rest) };
-    };
-    return answer(this.#scope, read, { keys: [] as string[] }, options);
+    return this.#read(options, { keys: [] }, async (values, rest) => ({ keys: await values.list(rest) }));
   }
 
   query<T = unknown>(
     filter: t.Filter | t.ValueFilter,
     options: CallOptions & t.QueryOptions = {},
   ): Promise<Answer<{ results: t.Entry<T>[] }, { results: t.Entry<T>[] }>> {
-    const read = async (): Promise<{ results: t.Entry<T>[] }> => {
-      const [values, rest] = this.#splitOptions<T, t.QueryOptions>(options);
-      return { results: await values.query(filter, rest) };
-    };
-    return answer(this.#scope, read, { results: [] as t.Entry<T>[] }, options);
+    return this.#read(options, { results: [] }, async (values: Namespace<T>, rest) => ({
+      results: await values.query(filter, rest),
+    }));
   }
 
   count(
     options: CallOptions & { filter?: t.Filter | t.ValueFilter } = {},
   ): Promise<Answer<{ count: number }, { count: number }>> {
-    const read = async (): Promise<{ count: number }> => {
-      const [values, rest] = this.#splitOptions<unknown, { filter?: t.Filter | t.ValueFilter }>(options);
+    return this.#read(options, { count: 0 }, async (values, rest) => {
       members(rest, { filter: unchecked });
       return { count: await values.count(rest.filter) };
-    };
-    return answer(this.#scope, read, { count: 0 }, options);
+    });
   }
 
   createNamespace(
@@ -289,14 +271,13 @@ export class Storage {
   }
 
   listNamespaces(options: t.Abortable = {}): Promise<Answer<{ namespaces: string[] }, { namespaces: string[] }>> {
-    const read = async (): Promise<{ namespaces: string[] }> => {
+    return answer(this.#scope, options, { namespaces: [] }, async () => {
       return { namespaces: (await this.namespaces().list(options)).map(({ name }) => name) };
-    };
-    return answer(this.#scope, read, { namespaces: [] as string[] }, options);
+    });
   }
 
   beginTransaction(options: t.TransactionOptions = {}): Promise<Answer<t.Begun>> {
-    return answer(this.#scope, () => this.transactions.begin(options), {}, options);
+    return answer(this.#scope, options, {}, () => this.transactions.begin(options));
   }
 
   /** Commits a transaction. If one of its writes has failed, rolls it back instead, unless `despiteFailures` is set. */
@@ -304,27 +285,21 @@ export class Storage {
     transactionId: string,
     options: { despiteFailures?: boolean } & t.Abortable = {},
   ): Promise<Answer<{ revision: bigint }>> {
-    return answer(
-      this.#scope,
-      async () => ({ revision: await this.transactions.commit(transactionId, options) }),
-      {},
-      options,
-    );
+    return answer(this.#scope, options, {}, async () => ({
+      revision: await this.transactions.commit(transactionId, options),
+    }));
   }
 
   rollback(transactionId: string, options: t.AbortableOrIndex = {}): Promise<Answer<object>> {
     const abortable = typeof options === 'number' ? {} : options;
-    return answer(
-      this.#scope,
-      () => this.transactions.rollback(transactionId, abortable).then(() => ({})),
-      {},
-      abortable,
+    return answer(this.#scope, abortable, {}, () =>
+      this.transactions.rollback(transactionId, abortable).then(() => ({})),
     );
   }
 
   /** Reads the user-defined metadata, and the system metadata in `info`. */
   getMetadata(key: string, options: CallOptions = {}): Promise<Answer<{ metadata: t.Metadata; info: t.Info }>> {
-    return answer(this.#scope, () => this.#namespaceOf(options).getMetadata(key), {}, options);
+    return answer(this.#scope, options, {}, () => this.#namespaceOf(options).getMetadata(key));
   }
 
   setMetadata(
@@ -347,10 +322,9 @@ export class Storage {
   }
 
   getStatus(options: t.Abortable = {}): Promise<Answer<{ status: t.Status }, { status: Partial<t.Status> }>> {
-    const read = async (): Promise<{ status: t.Status }> => {
-      return { status: await this.namespaces().status(options) };
-    };
-    return answer(this.#scope, read, { status: { healthy: false } }, options);
+    return answer(this.#scope, options, { status: { healthy: false } }, async () => ({
+      status: await this.namespaces().status(options),
+    }));
   }
 
   /** Splits options into the namespace that they name, and the rest. */
@@ -367,6 +341,14 @@ export class Storage {
     return values;
   }
 
+  #read<T, Rest, Result, Empty>(
+    options: CallOptions & Rest,
+    empty: Empty,
+    read: (values: Namespace<T>, rest: Rest) => Promise<Result>,
+  ): Promise<Answer<Result, Empty>> {
+    return answer(this.#scope, options, empty, () => read(...this.#splitOptions<T, Rest>(options)));
+  }
+
   #write<Rest, Result>(
     options: CallOptions & Rest,
     write: (values: Namespace, rest: Rest) => Promise<Result>,
@@ -380,8 +362,12 @@ export class Storage {
    */
   #writeResult<Result>(options: object | null, write: () => Promise<Result>): Promise<Answer<Result>> {
     const transactionId = (options as CallOptions | null)?.transactionId;
-    return answer(this.#scope, () => this.#scope.connection.writes.trackStrictly(transactionId, write), {}, options);
+    return answer(this.#scope, options, {}, () => this.#scope.connection.writes.trackStrictly(transactionId, write));
   }
+}
+
+function missingValue({ name }: { name: string }, key: string): MeshstoreError {
+  return notFound('value', `${key} in namespace ${name}`);
 }
 
 function rootScope(backend: Backend, { plainResults }: Options): Scope {

@@ -34,9 +34,7 @@ export async function* pages<T>(
 }
 
 export async function allPages<T>(read: Read<T>, options: PagingOptions): Promise<T[]> {
-  const all: T[][] = [];
-  for await (const items of pages(read, options)) all.push(items);
-  return all.flat();
+  return (await Array.fromAsync(pages(read, options))).flat();
 }
 
 /** Iterates over the items of all pages. Nothing runs, not even argument validation, until the first item is requested. */
@@ -45,10 +43,5 @@ export function resultsOf<T>(start: () => AsyncIterable<T[]>): Results<T> {
     for await (const page of start()) yield* page;
   }
   const items = flatten();
-  const toArray = async (): Promise<T[]> => {
-    const all: T[] = [];
-    for await (const item of items) all.push(item);
-    return all;
-  };
-  return Object.assign(items, { toArray });
+  return Object.assign(items, { toArray: () => Array.fromAsync(items) });
 }

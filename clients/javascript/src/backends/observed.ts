@@ -11,10 +11,8 @@ import { Connection, type Abilities, type Backend, type CallControl } from '../b
 import { expected, InvalidArgument, NotFound, refused } from '../errors.js';
 import * as v1 from '../generated/meshstore/v1/storage_pb.js';
 import type { WatchRequest, WatchResponse } from '../generated/meshstore/v1/watch_pb.js';
-import { pages, type PageRequest } from '../pages.js';
-import { page } from '../results.js';
+import { readEntries, readKeys } from '../reading.js';
 import { Scope } from '../scope.js';
-import type { Page } from '../types.js';
 import { Observer, type WriteTarget } from './observer.js';
 
 const { method: calls } = v1.Storage;
@@ -49,10 +47,10 @@ export class Observed implements Backend {
   async call(method: DescMethodUnary, request: Message, { transactionId }: CallControl = {}): Promise<Message> {
     const call = (): Promise<Message> => this.#store.call(method, request, { transactionId });
     if (isMessage(request, v1.RollbackTransactionRequestSchema))
-      return call().finally(() => this.#forgetTransaction(request.transaction));
+      return call().finally(() => this.#transactions.delete(request.transaction));
     if (isMessage(request, v1.CommitTransactionRequestSchema)) {
       const response = await this.#write(call, () => this.#transactions.get(request.transaction)?.targets ?? []);
-      this.#forgetTransaction(request.transaction);
+      this.#transactions.delete(request.transaction);
       return response;
     }
     const targets = writeTargets(request);
@@ -119,15 +117,11 @@ export class Observed implements Backend {
   /** Starts the timers of the selected values that already have a time to live. */
   async #trackExpiries(observer: Observer): Promise<void> {
     const { namespace, pattern } = observer;
-    const read = async (part: PageRequest): Promise<Page<string>> => {
-      const response = await this.#reader.call(calls.list, { namespace, pattern, ...part });
-      return page(response.keys, response);
-    };
     const track = async ({ key, remainingMs }: v1.ValueTimeToLive): Promise<void> => {
       const entry = await this.#read({ namespace, key });
       if (entry) observer.expiries.track(entry, remainingMs);
     };
-    for await (const keys of pages(read, { pageLimit: this.pageLimit })) {
+    for await (const keys of readKeys(this.#reader, namespace, pattern)) {
       if (keys.length === 0) continue;
       const { values } = await this.#reader.call(calls.getTimeToLive, { namespace, keys });
       await Promise.all(values.filter(({ remainingMs }) => remainingMs > 0n).map(track));
@@ -155,15 +149,11 @@ export class Observed implements Backend {
     const nowMs = performance.now();
     for (const [id, { sinceMs }] of this.#transactions) {
       if (nowMs - sinceMs < TRANSACTION_RETENTION_MS) break;
-      this.#forgetTransaction(id);
+      this.#transactions.delete(id);
     }
     const transaction = this.#transactions.get(transactionId) ?? { sinceMs: nowMs, targets: [] };
     transaction.targets.push(...targets);
     this.#transactions.set(transactionId, transaction);
-  }
-
-  #forgetTransaction(transactionId: string): void {
-    this.#transactions.delete(transactionId);
   }
 
   /** Returns `undefined` for a missing or invalid key. Reporting an error is left to the write itself. */
@@ -186,12 +176,8 @@ export class Observed implements Backend {
   }
 
   async #content(observer: Observer): Promise<v1.StorageEntry[]> {
-    const read = async (part: PageRequest): Promise<Page<v1.StorageEntry>> => {
-      const response = await this.#reader.call(calls.query, { namespace: observer.namespace, ...part });
-      return page(response.entries, response);
-    };
     const content: v1.StorageEntry[] = [];
-    for await (const entries of pages(read, { pageLimit: this.pageLimit })) {
+    for await (const entries of readEntries(this.#reader, { namespace: observer.namespace })) {
       content.push(...entries.filter(({ key }) => observer.selects(key)));
     }
     return content;

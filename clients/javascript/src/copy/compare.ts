@@ -5,10 +5,10 @@ import { equals } from '@bufbuild/protobuf';
 import { expected, notFound } from '../errors.js';
 import { StorageValueSchema, type NamespaceInfo } from '../generated/meshstore/v1/storage_pb.js';
 import { listOf, members, nonEmptyText, signal } from '../input.js';
+import { lookUp, readExpiries, readKeys, readNamespaces, readValues, scopeOf, type Value } from '../reading.js';
 import type { Scope } from '../scope.js';
 import type { Storage } from '../storage.js';
 import type { Abortable } from '../types.js';
-import { lookUp, readExpiries, readKeys, readNamespaces, readValues, scopeOf, type Value } from './reading.js';
 
 const LISTED_DIFFERENCES = 100;
 /** The stores' clocks differ, and copying takes time. Expiry times within this tolerance are considered equal. */

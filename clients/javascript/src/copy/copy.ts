@@ -10,6 +10,7 @@ import {
   type SetValue,
 } from '../generated/meshstore/v1/storage_pb.js';
 import { flag, members } from '../input.js';
+import { lookUp, readNamespaces, readValues, scopeOf, type Value } from '../reading.js';
 import type { Scope } from '../scope.js';
 import type { Storage } from '../storage.js';
 import {
@@ -20,7 +21,6 @@ import {
   type StoreComparison,
   type Stores,
 } from './compare.js';
-import { lookUp, readNamespaces, readValues, scopeOf, type Value } from './reading.js';
 
 const { method } = Service;
 

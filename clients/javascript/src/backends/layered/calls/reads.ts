@@ -33,8 +33,7 @@ export const reads: Handlers = {
     ) {
       throw invalid('keys', `must name values with at most ${MAX_RESPONSE_BYTES} bytes together`);
     }
-    const entries: StorageEntry[] = [];
-    for await (const entry of table.entries(values)) entries.push(projectEntry(entry, includeMetadata));
+    const entries = await Array.fromAsync(table.entries(values), (entry) => projectEntry(entry, includeMetadata));
     const found = new Set(entries.map(({ key }) => key));
     return { entries, missing: keys.filter((key) => !found.has(key)) };
   },

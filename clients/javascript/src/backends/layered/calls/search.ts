@@ -5,7 +5,7 @@ import { viewTooOld, type Snapshot } from '../records/snapshot.js';
 import { chunks } from '../records/view.js';
 import type { CallContext, Table } from '../table.js';
 import type { List } from './paging.js';
-import { compileFilter, compileSort, rowOf, type Row, type SortKey } from './query.js';
+import { compileFilter, compileSort, rowOf, type Row } from './query.js';
 import { storedBytes, UNCOMMITTED } from './rules.js';
 
 /** Caches the result keys of the last sorted query on each snapshot, so that later pages need not sort again. */
@@ -33,8 +33,7 @@ export function search(context: CallContext, table: Table, { filter, sort }: Sto
     const query = JSON.stringify([subject, String(context.nowMs)]);
     const cached = cache?.get(context.snapshot);
     if (cached?.query === query) return cached.keys;
-    const found: SortKey[] = [];
-    for await (const row of matches(table, test)) found.push(order.keyOf(row));
+    const found = await Array.fromAsync(matches(table, test), order.keyOf);
     const keys = found.toSorted(order.compare).map(({ key }) => key);
     cache?.set(context.snapshot, { query, keys });
     return keys;

@@ -1,18 +1,18 @@
-// Reads a store for copies and comparisons. Values stay as they are stored: nothing is parsed.
+// Reads a store for copies, comparisons and local watches. Values stay as they are stored: nothing is parsed.
 
-import { expected, invalid, InvalidArgument, refused, unlessMissing } from '../errors.js';
+import { expected, invalid, InvalidArgument, refused, unlessMissing } from './errors.js';
 import {
   Storage as Service,
   type NamespaceInfo,
   type StorageEntry,
   type StorageValue,
-} from '../generated/meshstore/v1/storage_pb.js';
-import { kindOf } from '../input.js';
-import { allPages, pages, type PageRequest } from '../pages.js';
-import { page } from '../results.js';
-import type { Scope } from '../scope.js';
-import type { Storage } from '../storage.js';
-import type { Page } from '../types.js';
+} from './generated/meshstore/v1/storage_pb.js';
+import { kindOf } from './input.js';
+import { allPages, pages, type PageRequest } from './pages.js';
+import { page } from './results.js';
+import type { Scope } from './scope.js';
+import type { Storage } from './storage.js';
+import type { Page } from './types.js';
 
 const { method } = Service;
 const PAGING = { pageLimit: 500 };
@@ -48,16 +48,24 @@ export async function readNamespaces(store: Scope, names: string[] | undefined):
 
 /** Yields the values of a namespace, in batches. */
 export async function* readValues(store: Scope, namespace: string): AsyncGenerator<Value[], void> {
-  const read = async (part: PageRequest): Promise<Page<StorageEntry>> => {
-    const response = await store.call(method.query, { namespace, includeMetadata: true, ...part });
-    return page(response.entries, response);
-  };
-  for await (const entries of pages(read, PAGING)) yield await valuesOf(store, namespace, entries);
+  for await (const entries of readEntries(store, { namespace, includeMetadata: true })) {
+    yield await valuesOf(store, namespace, entries);
+  }
 }
 
-export function readKeys(store: Scope, namespace: string): AsyncGenerator<string[], void> {
+export function readEntries(
+  store: Scope,
+  request: { namespace: string; includeMetadata?: boolean },
+): AsyncGenerator<StorageEntry[], void> {
   return pages(async (part) => {
-    const response = await store.call(method.list, { namespace, ...part });
+    const response = await store.call(method.query, { ...request, ...part });
+    return page(response.entries, response);
+  }, PAGING);
+}
+
+export function readKeys(store: Scope, namespace: string, pattern?: string): AsyncGenerator<string[], void> {
+  return pages(async (part) => {
+    const response = await store.call(method.list, { namespace, pattern, ...part });
     return page(response.keys, response);
   }, PAGING);
 }

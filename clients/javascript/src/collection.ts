@@ -25,7 +25,7 @@ import { Broker, CollectionSettingsSchema, type TypedField } from './generated/m
 import { flag, listOf, nonEmptyText, positive, text, uint32, uint64 } from './input.js';
 import { expressionJson, filterJson, jsonObject, JsonText, updateJson } from './json.js';
 import { pages, resultsOf, type PageRequest } from './pages.js';
-import { LINEARIZABLE, modification, projection, sort, type CollectionName } from './requests.js';
+import { LINEARIZABLE, modification, projection, sort, updateMask, type CollectionName } from './requests.js';
 import * as results from './results.js';
 import type { Scope } from './scope.js';
 import { keepSpellings } from './spellings.js';
@@ -81,9 +81,7 @@ export class Collection<T extends object = Record<string, unknown>> {
         indexes: indexes && { indexes },
         allowRemoval,
         settings: Object.keys(limits).length > 0 ? limits : undefined,
-        updateMask: CollectionSettingsSchema.fields
-          .filter((field) => field.localName in limits)
-          .map(({ name }) => name),
+        updateMask: updateMask(CollectionSettingsSchema, limits),
       });
       if (!created && (schema || indexes)) await this.#awaitUniqueIndexes(scope, addedIndexes);
       return created;
@@ -92,7 +90,7 @@ export class Collection<T extends object = Record<string, unknown>> {
 
   /** A unique index whose build fails enforces nothing, and the caller would go on relying on it. */
   async #awaitUniqueIndexes(scope: Scope, added: string[]): Promise<void> {
-    const request = { ...this.#collection, read: { mode: { case: 'linearizable', value: true } } } as const;
+    const request = { ...this.#collection, read: LINEARIZABLE };
     let awaited = new Set<string | undefined>(added);
     for (;;) {
       const { name, indexes } = expected((await scope.call(method.showCollection, request)).collection);

@@ -96,9 +96,9 @@ export const signal: Check<AbortSignal> = (value, argument) => {
   throw invalid(argument, `must be an AbortSignal, not ${kindOf(value)}`);
 };
 
-export const callback: Check<unknown> = (value, argument) => {
+export const callback: Check<(...parameters: unknown[]) => unknown> = (value, argument) => {
   if (typeof value !== 'function') throw invalid(argument, `must be a function, not ${kindOf(value)}`);
-  return value;
+  return value as () => unknown;
 };
 
 /** Accepts any value; the function that receives it validates it. */

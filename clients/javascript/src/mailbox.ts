@@ -61,7 +61,7 @@ import {
   type ReplyOptions,
   type RequestOptions,
 } from './request-reply.js';
-import { lease, LINEARIZABLE } from './requests.js';
+import { lease, LINEARIZABLE, updateMask } from './requests.js';
 import { runSettings, type Handler, type RunOptions } from './run/options.js';
 import { Runner } from './run/runner.js';
 import { transactionId, type Scope } from './scope.js';
@@ -810,10 +810,7 @@ function statusOf(status: StatusMessage): MailboxStatus {
 /** The fields of a request that changes the settings that are present. */
 function settingsChange(change: MailboxSettings): { settings: Checked<typeof SETTINGS>; updateMask: string[] } {
   const settings = members(change, SETTINGS);
-  const present = MailboxSettingsSchema.fields.filter(
-    ({ localName }) => Reflect.get(settings, localName) !== undefined,
-  );
-  return { settings, updateMask: present.map(({ name }) => name) };
+  return { settings, updateMask: updateMask(MailboxSettingsSchema, settings) };
 }
 
 function settingsOf(stored: SettingsMessage): MailboxSettings {

@@ -196,11 +196,9 @@ export class Namespace<T = unknown> {
   async query(filter: t.Filter | t.ValueFilter, options: t.QueryOptions = {}): Promise<t.Entry<T>[]> {
     const { scope, limit, offset, ...rest } = this.#scope.forCall(options, QUERY);
     const request = { namespace: this.name, filter: requests.filter(filter, 'filter'), ...rest };
-    const read = async (page: PageRequest): Promise<t.Page<t.Entry<T>>> => {
-      const response = await scope.call(method.query, { ...request, ...page });
-      return this.#scope.result(results.page(this.#entries(response), response));
-    };
-    return allPages(read, { pageLimit: this.#scope.pageLimit, limit, offset });
+    const read = async (page: PageRequest): Promise<t.Page<t.Entry<T>>> =>
+      this.#pageOf(await scope.call(method.query, { ...request, ...page }));
+    return allPages(read, { pageLimit: scope.pageLimit, limit, offset });
   }
 
   /** One page of `query`. */
@@ -208,8 +206,7 @@ export class Namespace<T = unknown> {
     filter: t.Filter | t.ValueFilter,
     options: t.QueryOptions & t.Cursor = {},
   ): Promise<t.Page<t.Entry<T>>> {
-    const response = await this.#query(filter, options, { explain: false });
-    return this.#scope.result(results.page(this.#entries(response), response));
+    return this.#scope.result(this.#pageOf(await this.#query(filter, options, { explain: false })));
   }
 
   /** One page of `query`, with its query plan. */
@@ -219,12 +216,8 @@ export class Namespace<T = unknown> {
   ): Promise<Omit<t.Page<t.Entry<T>>, 'revision'> & { explanation: t.Explanation }> {
     this.#scope.connection.need('indexes');
     const response = await this.#query(filter, options, { explain: true });
-    const explanation = results.explanation(expected(response.explanation));
-    return {
-      items: this.#entries(response),
-      explanation,
-      ...(response.nextCursor && { nextCursor: response.nextCursor }),
-    };
+    const { revision: _, ...page } = this.#pageOf(response);
+    return { ...page, explanation: results.explanation(expected(response.explanation)) };
   }
 
   /** Counts all values, or those that match. */
@@ -358,8 +351,9 @@ export class Namespace<T = unknown> {
     });
   }
 
-  #entries({ entries }: StorageQueryResponse): t.Entry<T>[] {
-    return entries.map((entry) => results.entry(entry, this.#scope));
+  #pageOf(response: StorageQueryResponse): t.Page<t.Entry<T>> {
+    const entries = response.entries.map((entry) => results.entry<T>(entry, this.#scope));
+    return results.page(entries, response);
   }
 
   #change(change: WatchChange['change'], revision: bigint): Change<T> | undefined {

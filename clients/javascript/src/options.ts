@@ -4,10 +4,10 @@ import { databaseUrl, publicUrl } from './database-url.js';
 import { invalid, LONGEST_DEADLINE_MS } from './errors.js';
 import {
   between,
+  callback,
   flag,
   headerValue,
   isBytes,
-  kindOf,
   unchecked,
   listOf,
   members,
@@ -137,20 +137,15 @@ function tls(part: Check<string>): Check<TlsFiles> {
 /** Trims the token, since it is usually read from a file that ends with a line break. */
 const token: Check<string> = (value, argument) => headerValue(nonEmptyText(value, argument).trim(), argument);
 
-const callable: Check<(...parameters: unknown[]) => unknown> = (value, argument) => {
-  if (typeof value !== 'function') throw invalid(argument, `must be a function, not ${kindOf(value)}`);
-  return value as () => unknown;
-};
-
 const getToken: Check<NonNullable<ClusterOptions['getToken']>> = (value, argument) => {
-  const get = callable(value, argument);
+  const get = callback(value, argument);
   return async (request) => token(await get(request), `${argument}()`);
 };
 
 /** As the W3C standard requires, an invalid header is dropped and does not fail the call. */
 function traceHeader(valid: RegExp): Check<() => string | undefined> {
   return (value, argument) => {
-    const get = callable(value, argument);
+    const get = callback(value, argument);
     return () => {
       const given = get();
       return typeof given === 'string' ? valid.exec(given)?.[0] : undefined;

@@ -90,7 +90,7 @@ export class Receiver {
     { maxMessages, wanted = maxMessages, waitMs, signals }: Poll,
     call: (request: object) => Promise<Response>,
   ): Promise<Response> {
-    const requestId = randomId();
+    const [requestId = 0n] = crypto.getRandomValues(new BigUint64Array(1));
     const request = { mailbox: this.mailbox, maxMessages, waitMs: BigInt(waitMs), ...this.terms, requestId };
     const cancel = (): void => this.connection.inBackground(this.release({ requestId }));
     try {
@@ -177,9 +177,4 @@ export function closable<T>(start: (closed: AbortSignal) => AsyncGenerator<T, vo
     return finish(value);
   };
   return generator;
-}
-
-function randomId(): bigint {
-  const [id = 0n] = crypto.getRandomValues(new BigUint64Array(1));
-  return id;
 }

@@ -1,6 +1,6 @@
 // Checks the arguments of callers, and converts them to parts of requests.
 
-import { create } from '@bufbuild/protobuf';
+import { create, type DescMessage } from '@bufbuild/protobuf';
 
 import { invalid } from './errors.js';
 import * as v1 from './generated/meshstore/v1/storage_pb.js';
@@ -128,16 +128,10 @@ export const SET = { ...SET_MANY, condition };
 export const RANGE = { limit: uint32, offset: uint64 };
 
 export const setEntry: Check<v1.SetValue> = (given, argument) => {
-  const entry = members(given, { key: text, value, ...SET }, argument);
-  return create(v1.SetValueSchema, {
-    key: required(entry.key, `${argument}.key`),
-    value: required(entry.value, `${argument}.value`),
-    metadataJson: entry.metadata,
-    overwrite: entry.overwrite,
-    condition: entry.condition,
-    ttlMs: entry.ttlMs,
-    lease: entry.lease,
-  });
+  const { metadata: metadataJson, ...entry } = members(given, { key: text, value, ...SET }, argument);
+  required(entry.key, `${argument}.key`);
+  required(entry.value, `${argument}.value`);
+  return create(v1.SetValueSchema, { ...entry, metadataJson });
 };
 
 export const deletion: Check<{ key: string; condition?: v1.WriteCondition }> = (given, argument) => {
@@ -156,6 +150,11 @@ export const projection: Check<{ include: string[]; exclude: string[] }> = (give
   }
   return { include, exclude };
 };
+
+/** The names of the fields that are present in `changes`. */
+export function updateMask(schema: DescMessage, changes: object): string[] {
+  return schema.fields.filter(({ localName }) => localName in changes).map(({ name }) => name);
+}
 
 /** The filter and the update of a change to documents. `prefix` goes before their names in an error. */
 export function modification(

@@ -1,6 +1,6 @@
 // The arguments of `Mailbox.run`: the handler and the options.
 
-import { between, callback, members, signal, type Check } from '../input.js';
+import { between, callback, members, signal } from '../input.js';
 import type { Delivery } from '../mailbox.js';
 import { BATCH_LIMIT } from '../receiver.js';
 import { LONGEST_TIMER_MS } from '../waiting.js';
@@ -72,8 +72,8 @@ const CHECKS = {
   retryDelayMs: between(0, LONGEST_DELAY_MS),
   handlerTimeoutMs: between(1, LONGEST_TIMER_MS),
   shutdownTimeoutMs: between(0, LONGEST_TIMER_MS),
-  onStatus: callback as Check<RunSettings['onStatus']>,
-  onUndeliverable: callback as Check<RunSettings['onUndeliverable']>,
+  onStatus: callback,
+  onUndeliverable: callback,
 };
 
 /** Checks the options of a run of this mailbox. */

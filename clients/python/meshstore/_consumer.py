@@ -73,11 +73,11 @@ class Consumer(Scope[M, "Consumer[M]"], Stream[M, "Delivery[M]"]):
             if not failed:
                 raise
 
-    async def _next(self) -> Delivery[M]:
+    async def _next(self) -> Delivery[M] | None:
         while not self._has_ended:
             if received := await self._poll(FOREVER_MS):
                 return received
-        raise StopAsyncIteration
+        return None
 
     @property
     def _has_ended(self) -> bool:

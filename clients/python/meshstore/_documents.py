@@ -174,7 +174,7 @@ class Collection(Handle[M], Generic[M, T]):
         self, filter: Filter, *, sort: Sort | None = None, fields: Projection | None = None, related: Iterable[str] = ()
     ) -> T | None:
         """The first document that matches."""
-        return next(iter(await self.find(filter, sort=sort, limit=1, fields=fields, related=related)._all()), None)
+        return await self.find(filter, sort=sort, limit=1, fields=fields, related=related)._next()
 
     @operation
     async def count(self, filter: Filter) -> int:

@@ -69,14 +69,18 @@ class Engine(Lease[M], Sender[M], Stream[M, Delivery[M]]):
     @operation
     async def report_link(self, peer: str, *, up: bool = True, latency: Seconds | None = None, loss: float = 0) -> int:
         """Reports the state of the link to a peer, and returns the revision. A nearly unchanged report causes no write."""
-        return (await self._report_links({text("peer", peer): LinkReport(up, latency, loss)})).revision
+        links = {text("peer", peer): LinkReport(up, latency, loss)}
+        return (await Engine.report_links.coroutine(self, links)).revision
 
     @operation
     async def report_links(self, links: Mapping[str, LinkReport]) -> ReportedLinks:
         """Reports up to 1,000 links at one revision. Earlier reports about other peers are kept."""
         if not isinstance(links, Mapping):
             raise wrong_type("links", "a dict of LinkReport by peer", links)
-        return await self._report_links(links)
+        reports = [link_fields(peer, report) for peer, report in links.items()]
+        request = {"node": self.address, "token": self.token, "links": reports}
+        response = await self._link.call("Presence/ReportLinks", request)
+        return ReportedLinks(response["revision"], response["unknown_peers"])
 
     @operation
     async def report_applied(self, revision: int) -> int:
@@ -105,7 +109,7 @@ class Engine(Lease[M], Sender[M], Stream[M, Delivery[M]]):
     @operation
     async def subscribe(self, subject: str, *, max_pending: int | None = None) -> int:
         """Subscribes to a subject for as long as this engine is present. `mailbox.subscribe` subscribes durably."""
-        return await self.mailbox._subscribe(subject, self.id, max_pending)
+        return await Mailbox.subscribe.coroutine(self.mailbox, subject, lease=self.id, max_pending=max_pending)
 
     @operation
     async def receive(self, timeout: Seconds | None = None) -> Delivery[M] | None:
@@ -114,34 +118,7 @@ class Engine(Lease[M], Sender[M], Stream[M, Delivery[M]]):
         Returns None after `timeout`, or once the engine has left or its node was removed; `lost` tells which. Raises
         `Unavailable` if the presence has expired in an outage, and `LockLost` if another process has joined as this node.
         """
-        return await self._receive(timeout_ms(timeout))
-
-    @operation
-    async def leave(self) -> None:
-        """Ends the presence, deleting the node's state and link reports. A process that replaced this one is unaffected."""
-        await self._release()
-
-    def __repr__(self) -> str:
-        return f"<Engine {self.name!r}>"
-
-    @property
-    def _has_left(self) -> bool:
-        return self._guard not in self._link.resources.guards
-
-    async def _outbound(self) -> Mailbox[M]:
-        return self.mailbox
-
-    async def _release(self, *, quietly: bool = False) -> None:
-        self._graph.close()
-        await super()._release(quietly=quietly)
-
-    async def _next(self) -> Delivery[M]:
-        delivery = await self._receive(timeout_ms(None))
-        if delivery is None:
-            raise StopAsyncIteration
-        return delivery
-
-    async def _receive(self, wait_ms: int) -> Delivery[M] | None:
+        wait_ms = timeout_ms(timeout)
         deadline = time.monotonic() + wait_ms / 1000
         has_timed_out = False
         while not self.lost:
@@ -173,18 +150,34 @@ class Engine(Lease[M], Sender[M], Stream[M, Delivery[M]]):
             )
         return None
 
+    @operation
+    async def leave(self) -> None:
+        """Ends the presence, deleting the node's state and link reports. A process that replaced this one is unaffected."""
+        await self._release()
+
+    def __repr__(self) -> str:
+        return f"<Engine {self.name!r}>"
+
+    @property
+    def _has_left(self) -> bool:
+        return self._guard not in self._link.resources.guards
+
+    async def _outbound(self) -> Mailbox[M]:
+        return self.mailbox
+
+    async def _release(self, *, quietly: bool = False) -> None:
+        self._graph.close()
+        await super()._release(quietly=quietly)
+
+    async def _next(self) -> Delivery[M] | None:
+        return await Engine.receive.coroutine(self)
+
     async def _is_replaced(self) -> bool:
         try:
             shown = await self._link.call("Presence/Show", {"node": self.address, "read": {"linearizable": True}})
         except (NotFound, Unavailable, Closed):
             return False
         return shown["presence"] is not None and shown["presence"]["token"] != self.token
-
-    async def _report_links(self, links: Mapping[str, LinkReport]) -> ReportedLinks:
-        reports = [link_fields(peer, report) for peer, report in links.items()]
-        request = {"node": self.address, "token": self.token, "links": reports}
-        response = await self._link.call("Presence/ReportLinks", request)
-        return ReportedLinks(response["revision"], response["unknown_peers"])
 
     async def _report_revision(self, revision: int, failure: str | None) -> int:
         revision = non_negative("revision", revision)
@@ -212,9 +205,6 @@ class EngineRequest(EngineRunner[M], Scope[M, Engine[M]]):
     @operation
     async def join(self) -> Engine[M]:
         """Makes the node present, until the engine leaves or the client is closed. Replaces any process joined as this node."""
-        return await self._join()
-
-    async def _join(self) -> Engine[M]:
         for name in self._options:
             raise invalid(name, "is an option of `run`, and has no effect with `join` or `with`")
         if self._is_runner:
@@ -231,7 +221,7 @@ class EngineRequest(EngineRunner[M], Scope[M, Engine[M]]):
         entered = self._entered.get()
         if entered:
             raise invalid("engine", "is in use by another `with`; call client.engine() for each")
-        entered.append(await self._join())
+        entered.append(await EngineRequest.join.coroutine(self))
         return entered[-1]
 
     async def _exit(self, *, failed: bool) -> None:

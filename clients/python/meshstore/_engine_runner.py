@@ -157,7 +157,11 @@ class EngineRunner(Runner[M], Sender[M]):
 
         A presence ends when the engine is disconnected for too long, so call this method again for each use.
         """
-        return await self._presence()
+        from ._client import Store  # noqa: PLC0415 (a store has engines, and an engine has a store)
+
+        fields = await self._mode.wait(self._native_runner.presence())
+        mailbox = self._mailbox(fields.pop("connection"), fields["address"], lease=fields["lease"])
+        return Presence(client=Store(mailbox._link), mailbox=mailbox, **fields)
 
     @operation
     async def paths(self, metric: Metric = "cost", *, timeout: Seconds = 10) -> Paths[M]:
@@ -213,15 +217,8 @@ class EngineRunner(Runner[M], Sender[M]):
         link = self._link.pin(fenced)
         return Mailbox(link, address, claim_time=self._claim_time, lease=lease, mesh=self._settings.mesh)
 
-    async def _presence(self) -> Presence[M]:
-        from ._client import Store  # noqa: PLC0415 (a store has engines, and an engine has a store)
-
-        fields = await self._mode.wait(self._native_runner.presence())
-        mailbox = self._mailbox(fields.pop("connection"), fields["address"], lease=fields["lease"])
-        return Presence(client=Store(mailbox._link), mailbox=mailbox, **fields)
-
     async def _outbound(self) -> Mailbox[M]:
-        return (await self._presence()).mailbox
+        return (await EngineRunner.presence.coroutine(self)).mailbox
 
 
 @dataclass

@@ -78,9 +78,6 @@ class LeaseRequest(Scope[M, Lease[M]]):
     @operation
     async def acquire(self) -> Lease[M]:
         """Grants the lease. It lives until it is released, or the client is closed."""
-        return await self._grant()
-
-    async def _grant(self) -> Lease[M]:
         guard = await self._mode.acquire(self._link.connection.lease(self._ttl_ms), undo=_native.LeaseGuard.release)
         return Lease(self._link, guard)
 
@@ -88,7 +85,7 @@ class LeaseRequest(Scope[M, Lease[M]]):
         entered = self._entered.get()
         if entered:
             raise invalid("lease", "is in use by another `with`; call client.lease() for each")
-        entered.append(await self._grant())
+        entered.append(await LeaseRequest.acquire.coroutine(self))
         return entered[-1]
 
     async def _exit(self, *, failed: bool) -> None:
@@ -136,7 +133,12 @@ class Lock(Scope[M, HeldLock[M]]):
     @operation
     async def acquire(self) -> HeldLock[M]:
         """Waits for the lock. Raises `DeadlineExceeded` on timeout."""
-        return await self._acquire()
+        held = await self._take(wait_ms=self._wait_ms)
+        if held is None:
+            error = DeadlineExceeded(f"the lock {self.name} is held by others")
+            error.cause = "LOCK_HELD"
+            raise error
+        return held
 
     @operation
     async def try_acquire(self) -> HeldLock[M] | None:
@@ -156,16 +158,8 @@ class Lock(Scope[M, HeldLock[M]]):
             raise Closed(f"the client was closed while it waited for the lock {self.name}")
         return None if guard is None else HeldLock(self._link, guard)
 
-    async def _acquire(self) -> HeldLock[M]:
-        held = await self._take(wait_ms=self._wait_ms)
-        if held is None:
-            error = DeadlineExceeded(f"the lock {self.name} is held by others")
-            error.cause = "LOCK_HELD"
-            raise error
-        return held
-
     async def _enter(self) -> HeldLock[M]:
-        held = await self._acquire()
+        held = await Lock.acquire.coroutine(self)
         self._entered.get().append(held)
         return held
 

@@ -21,12 +21,9 @@ from ._mail import (
     Outgoing,
     Publication,
     Relay,
-    Reply,
     Sent,
-    envelope_fields,
     envelope_of,
     mail_fields,
-    receiver_fields,
     sent_of,
 )
 from ._mesh import SMALL_MESSAGE_BYTES, Message, message_of
@@ -217,7 +214,7 @@ class Mailbox(Sender[M], Stream[M, "Delivery[M]"]):
     @operation
     async def run(self, handler: Callable[[Delivery[M]], object], **options: Unpack[RunOptions]) -> StopReason:
         """Short for `runner(**options).run(handler)`. It runs until Ctrl-C, cancellation, or the client is closed."""
-        return await self.runner(**options)._run(handler)
+        return await MailboxRunner[M].run.coroutine(self.runner(**options), handler)
 
     def runner(self, **options: Unpack[RunOptions]) -> MailboxRunner[M]:
         """A runner, which hands the messages of this mailbox to a handler until it is stopped."""
@@ -226,7 +223,7 @@ class Mailbox(Sender[M], Stream[M, "Delivery[M]"]):
     @operation
     async def send_many(self, messages: Iterable[Outgoing | Publication]) -> list[Sent]:
         """Sends or publishes up to 1,000 messages from this mailbox's owner, all or none, in this order."""
-        return await self._send(messages)
+        return (await self._commit_request({}, self._mail("messages", messages))).sent
 
     @operation
     async def subscribe(
@@ -236,7 +233,16 @@ class Mailbox(Sender[M], Stream[M, "Delivery[M]"]):
 
         Without `lease` it is durable. The mailbox misses publications while it has `max_pending` messages, by default 100,000.
         """
-        return await self._subscribe(subject, lease, max_pending)
+        # In a request 0 would stand for the default.
+        if max_pending == 0:
+            raise invalid("max_pending", "must be at least 1")
+        subscription = {
+            "mailbox": self.name,
+            "subject": text("subject", subject),
+            "lease": lease_id(lease),
+            "max_pending": max_pending,
+        }
+        return await self._link.write("Mailbox/Subscribe", {"subscription": subscription})
 
     @operation
     async def unsubscribe(self, subject: str) -> int:
@@ -262,7 +268,7 @@ class Mailbox(Sender[M], Stream[M, "Delivery[M]"]):
         If this call or `receive` is interrupted or cancelled, any messages that it claimed are released in the background.
         Closing the client waits for the release.
         """
-        deliveries = await self._receive(1, timeout_ms(timeout))
+        deliveries = await Mailbox.receive.coroutine(self, 1, timeout=timeout)
         return deliveries[0] if deliveries else None
 
     @operation
@@ -270,7 +276,13 @@ class Mailbox(Sender[M], Stream[M, "Delivery[M]"]):
         """Claims up to `max_messages` (1 to 1,000). Returns as soon as there is one, or with none after `timeout`."""
         if not max_messages:
             raise invalid("max_messages", "must be at least 1")
-        return await self._receive(max_messages, timeout_ms(timeout))
+        wait_ms = timeout_ms(timeout)
+        deadline = time.monotonic() + wait_ms / 1000
+        while True:
+            deliveries = await self._poll(max_messages, wait_ms)
+            wait_ms = round((deadline - time.monotonic()) * 1000)
+            if deliveries or wait_ms <= 0:
+                return deliveries
 
     @operation
     async def ack(self, deliveries: Iterable[Delivery[M]]) -> int:
@@ -290,17 +302,20 @@ class Mailbox(Sender[M], Stream[M, "Delivery[M]"]):
     @operation
     async def nack(self, deliveries: Iterable[Delivery[M]], *, delay: Seconds = 0, reason: str = "") -> int:
         """Requeues messages for redelivery after `delay`. `reason` is recorded as their last error."""
-        return await self._nack(deliveries, delay, reason)
+        request = {**self._claims(deliveries), "delay_ms": milliseconds("delay", delay), "reason": reason}
+        return await self._link.write("Mailbox/Nack", request)
 
     @operation
     async def reject(self, deliveries: Iterable[Delivery[M]], reason: str) -> int:
         """Turns claimed messages into dead letters."""
-        return await self._reject(deliveries, reason)
+        request = {**self._claims(deliveries), "dead_letter": True, "reason": text("reason", reason)}
+        return await self._link.write("Mailbox/Nack", request)
 
     @operation
     async def extend(self, deliveries: Iterable[Delivery[M]], claim_time: Seconds | None = None) -> int:
         """Extends claims to `claim_time` from now. The default is the duration of a new claim."""
-        return await self._extend(deliveries, claim_time)
+        claim_ms = positive_milliseconds("claim_time", claim_time) or self._claim_ms
+        return await self._link.write("Mailbox/Extend", {**self._claims(deliveries), "claim_ms": claim_ms})
 
     def dead_letters(self) -> Pages[M, DeadLetter]:
         """The dead letters, in the order of their arrival."""
@@ -357,21 +372,13 @@ class Mailbox(Sender[M], Stream[M, "Delivery[M]"]):
     def __repr__(self) -> str:
         return f"<Mailbox {self.name!r}>"
 
-    async def _next(self) -> Delivery[M]:
+    async def _next(self) -> Delivery[M] | None:
         try:
-            return (await self._receive(1, timeout_ms(None)))[0]
+            return await Mailbox.next.coroutine(self)
         except Closed:
             if self._link.closed:
-                raise StopAsyncIteration from None
+                return None
             raise
-
-    async def _receive(self, max_messages: int, wait_ms: int) -> list[Delivery[M]]:
-        deadline = time.monotonic() + wait_ms / 1000
-        while True:
-            deliveries = await self._poll(max_messages, wait_ms)
-            wait_ms = round((deadline - time.monotonic()) * 1000)
-            if deliveries or wait_ms <= 0:
-                return deliveries
 
     async def _poll(self, max_messages: int, wait_ms: int) -> list[Delivery[M]]:
         """Makes one call, which may return empty before `wait_ms` is over."""
@@ -396,22 +403,6 @@ class Mailbox(Sender[M], Stream[M, "Delivery[M]"]):
 
     async def _outbound(self) -> Mailbox[M]:
         return self
-
-    async def _send(self, messages: Iterable[Mail]) -> list[Sent]:
-        return (await self._commit_request({}, self._mail("messages", messages))).sent
-
-    async def _request(self, mail: Outgoing, timeout: Seconds) -> Reply:
-        request = {
-            **receiver_fields(mail.receiver),
-            "from": self.name,
-            "mesh": self._mesh,
-            "content": data("content", mail.content),
-            "dedup_key": text("dedup_key", mail.dedup_key),
-            "envelope": None if mail.envelope is None else envelope_fields(mail.envelope),
-            "timeout_ms": milliseconds("timeout", timeout),
-        }
-        reply = await self._mode.wait(self._link.connection.request(request, **self._link.trace_headers()))
-        return Reply(reply["from"], reply["content"], reply["headers"])
 
     async def _commit(
         self, deliveries: Iterable[Delivery[M]], send: Iterable[Mail], writes: Writes | None
@@ -441,30 +432,6 @@ class Mailbox(Sender[M], Stream[M, "Delivery[M]"]):
                 "you still have the claims, so read it again"
             )
         return Committed(response["revision"], sent_of(response["receipts"], response["revision"]))
-
-    async def _subscribe(self, subject: str, lease: Lease[M] | int | None, max_pending: int | None) -> int:
-        # In a request 0 would stand for the default.
-        if max_pending == 0:
-            raise invalid("max_pending", "must be at least 1")
-        subscription = {
-            "mailbox": self.name,
-            "subject": text("subject", subject),
-            "lease": lease_id(lease),
-            "max_pending": max_pending,
-        }
-        return await self._link.write("Mailbox/Subscribe", {"subscription": subscription})
-
-    async def _nack(self, deliveries: Iterable[Delivery[M]], delay: Seconds, reason: str) -> int:
-        request = {**self._claims(deliveries), "delay_ms": milliseconds("delay", delay), "reason": reason}
-        return await self._link.write("Mailbox/Nack", request)
-
-    async def _reject(self, deliveries: Iterable[Delivery[M]], reason: str) -> int:
-        request = {**self._claims(deliveries), "dead_letter": True, "reason": text("reason", reason)}
-        return await self._link.write("Mailbox/Nack", request)
-
-    async def _extend(self, deliveries: Iterable[Delivery[M]], claim_time: Seconds | None) -> int:
-        claim_ms = positive_milliseconds("claim_time", claim_time) or self._claim_ms
-        return await self._link.write("Mailbox/Extend", {**self._claims(deliveries), "claim_ms": claim_ms})
 
     async def _redrive(self, ids: list[str], to: str | None) -> int:
         request = {"mailbox": self.name, "ids": ids}
@@ -596,17 +563,17 @@ class Delivery(Handle[M]):
     @operation
     async def nack(self, *, delay: Seconds = 0, reason: str = "") -> int:
         """Requeues the message for redelivery after `delay`. `reason` is recorded as its last error."""
-        return await self._mailbox._nack([self], delay, reason)
+        return await Mailbox[M].nack.coroutine(self._mailbox, [self], delay=delay, reason=reason)
 
     @operation
     async def reject(self, reason: str) -> int:
         """Makes the message a dead letter."""
-        return await self._mailbox._reject([self], reason)
+        return await Mailbox[M].reject.coroutine(self._mailbox, [self], reason)
 
     @operation
     async def extend(self, claim_time: Seconds | None = None) -> int:
         """Extends the claim to `claim_time` from now. The default is the duration of a new claim."""
-        return await self._mailbox._extend([self], claim_time)
+        return await Mailbox[M].extend.coroutine(self._mailbox, [self], claim_time)
 
     def __repr__(self) -> str:
         return f"<Delivery {self.delivery_count} of {self.message.id!r} to {self._mailbox.name!r}>"

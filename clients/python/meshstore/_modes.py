@@ -6,6 +6,8 @@ mode is also a type parameter, which tells a type checker whether a call must be
 
 Frameworks and mocks check whether a method is a coroutine function before they call it. The classes are therefore defined with
 blocking methods, and asyncio objects are instances of generated subclasses that expose the original coroutine functions.
+
+One operation calls another through its class, which works in both modes: `await Lock.acquire.coroutine(lock)`.
 """
 
 from __future__ import annotations
@@ -203,6 +205,9 @@ if TYPE_CHECKING:
     class Operation(Protocol[P, R_co]):
         """How a type checker sees a method with `@operation`."""
 
+        def coroutine(self, instance: Any, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, R_co]: ...
+        @overload
+        def __get__(self, instance: None, owner: object, /) -> Operation[P, R_co]: ...
         @overload
         def __get__(self, instance: ModeAware[Blocking], owner: object, /) -> Callable[P, R_co]: ...
         @overload
@@ -218,18 +223,16 @@ def operation(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]]) -> 
 
     # Tools follow `__wrapped__`, and would mistake the wrapper for a coroutine function.
     del blocking.__wrapped__
-    vars(blocking).update(__signature__=inspect.signature(method), _coroutine_function=method)
+    vars(blocking).update(__signature__=inspect.signature(method), coroutine=method)
     return cast("Operation[P, R]", blocking)
 
 
 @functools.cache
 def asyncio_class(cls: type) -> type:
-    """The subclass of a `ModeAware` class in which the operations are coroutine functions."""
-    if "_is_asyncio" in vars(cls):
+    """The subclass of a `ModeAware` class in which the operations are coroutine functions. Other classes need none."""
+    if "_is_asyncio" in vars(cls) or ModeAware not in cls.__mro__:
         return cls
-    members = {
-        name: member._coroutine_function for name, member in vars(cls).items() if hasattr(member, "_coroutine_function")
-    }
+    members = {name: member.coroutine for name, member in vars(cls).items() if hasattr(member, "coroutine")}
     members.update(_is_asyncio=True, __module__=cls.__module__, __doc__=cls.__doc__)
     # The mode is no longer a type parameter, so `Generic` would expect the wrong number of arguments.
     members["__class_getitem__"] = classmethod(types.GenericAlias)
@@ -264,8 +267,8 @@ class Scope(ModeAware[M], Generic[M, R]):
 class Stream(ModeAware[M], Generic[M, R]):
     """An iterator for `for` or `async for`, depending on its mode."""
 
-    async def _next(self) -> R:
-        """The next item. Raises StopAsyncIteration at the end."""
+    async def _next(self) -> R | None:
+        """The next item; None at the end."""
         raise NotImplementedError
 
     def __iter__(self: Stream[Blocking, R]) -> Stream[Blocking, R]:
@@ -274,14 +277,15 @@ class Stream(ModeAware[M], Generic[M, R]):
 
     def __next__(self: Stream[Blocking, R]) -> R:
         self._require(Blocking, "for")
-        try:
-            return Blocking.run(self._next())
-        except StopAsyncIteration:
-            raise StopIteration from None
+        if (item := Blocking.run(self._next())) is None:
+            raise StopIteration
+        return item
 
     def __aiter__(self: Stream[Asyncio, R]) -> Stream[Asyncio, R]:
         self._require(Asyncio, "for")
         return self
 
     async def __anext__(self: Stream[Asyncio, R]) -> R:
-        return await self._next()
+        if (item := await self._next()) is None:
+            raise StopAsyncIteration
+        return item

@@ -92,10 +92,7 @@ class Paths(Handle[M]):
 
         The paths may be the same as before. Raises the error that has ended the watch: `Closed` once the engine has left.
         """
-        return await self._changed(timeout_ms(timeout))
-
-    async def _changed(self, wait_ms: int) -> bool:
-        has_changed = await self._mode.wait(self._follower.changed(self._seen_revision, wait_ms))
+        has_changed = await self._mode.wait(self._follower.changed(self._seen_revision, timeout_ms(timeout)))
         if has_changed is None:
             raise Closed(f"the engine {self._node} has left, so its paths no longer change; join again")
         if has_changed:
@@ -123,7 +120,7 @@ class SharedGraph:
                 self._follower = self._follow()
                 link.resources.watches.add(self._follower)
             paths = Paths(link, self._follower, self._node, metric)
-        if not await paths._changed(wait_ms):
+        if not await Paths.changed.coroutine(paths, timeout):
             raise DeadlineExceeded(f"the graph for the paths of {self._node} did not arrive in {wait_ms} ms; try again")
         return paths
 

@@ -87,18 +87,13 @@ class Pages(Stream[M, T]):
     @operation
     async def to_list(self) -> list[T]:
         """All remaining items."""
-        return await self._all()
-
-    async def _all(self) -> list[T]:
         found: list[T] = []
         while self._items or await self._fetch():
             found.append(self._read(self._items.popleft()))
         return found
 
-    async def _next(self) -> T:
-        if not self._items and not await self._fetch():
-            raise StopAsyncIteration
-        return self._read(self._items.popleft())
+    async def _next(self) -> T | None:
+        return self._read(self._items.popleft()) if self._items or await self._fetch() else None
 
     async def _fetch(self) -> bool:
         """Reads pages until one has items, and returns False at the end of the list."""

@@ -132,35 +132,6 @@ class Runner(Handle[M]):
         Ctrl-C or cancellation stops the run, and is raised once the handlers have ended. Other errors come only at the start,
         or when the lease or the fence of a plain mailbox has ended.
         """
-        return await self._run(handler)
-
-    def stop(self) -> None:
-        """Makes `run` take no more messages, wait for its handlers, and return. It is safe in any thread or signal handler."""
-        self._native_runner.stop()
-
-    @property
-    def status(self) -> RunStatus:
-        """The current status."""
-        return _status(self._native_runner.status())
-
-    @operation
-    async def ready(self, timeout: Seconds | None = None) -> None:
-        """Waits until the runner is connected, and all declarations are stored. Raises the error that ended the run, if any."""
-        if not await self._mode.wait(self._native_runner.ready(timeout_ms(timeout))):
-            status = self.status
-            raise DeadlineExceeded(f"the runner was not ready in time: it is {status.state}. {status.reason}".strip())
-
-    @property
-    def _native_runner(self) -> _native.Runner:
-        raise NotImplementedError
-
-    def _delivery(self, job: _native.Job) -> Delivery[M]:
-        raise NotImplementedError
-
-    def _end(self) -> None:
-        """Called when the run has ended."""
-
-    async def _run(self, handler: Callable[[Delivery[M]], object]) -> StopReason:
         if not callable(handler):
             raise wrong_type("handler", "a function", handler)
         is_asyncio = isinstance(self._mode, Asyncio)
@@ -187,6 +158,32 @@ class Runner(Handle[M]):
                 with suppress(Exception):
                     await self._dispatch(threads)
             raise
+
+    def stop(self) -> None:
+        """Makes `run` take no more messages, wait for its handlers, and return. It is safe in any thread or signal handler."""
+        self._native_runner.stop()
+
+    @property
+    def status(self) -> RunStatus:
+        """The current status."""
+        return _status(self._native_runner.status())
+
+    @operation
+    async def ready(self, timeout: Seconds | None = None) -> None:
+        """Waits until the runner is connected, and all declarations are stored. Raises the error that ended the run, if any."""
+        if not await self._mode.wait(self._native_runner.ready(timeout_ms(timeout))):
+            status = self.status
+            raise DeadlineExceeded(f"the runner was not ready in time: it is {status.state}. {status.reason}".strip())
+
+    @property
+    def _native_runner(self) -> _native.Runner:
+        raise NotImplementedError
+
+    def _delivery(self, job: _native.Job) -> Delivery[M]:
+        raise NotImplementedError
+
+    def _end(self) -> None:
+        """Called when the run has ended."""
 
     async def _dispatch(self, workers: _Threads | _Tasks) -> StopReason:
         """Acts on the events of the run until it has ended."""

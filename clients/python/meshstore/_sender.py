@@ -4,9 +4,20 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, TypedDict
 
-from ._arguments import Seconds
+from ._arguments import Seconds, data, milliseconds, text
 from ._link import Handle
-from ._mail import Envelope, Outgoing, Publication, Reply, Routed, Sent, Service
+from ._mail import (
+    Envelope,
+    Outgoing,
+    Publication,
+    Reply,
+    Routed,
+    Sent,
+    Service,
+    envelope_fields,
+    mail_fields,
+    receiver_fields,
+)
 from ._modes import M, operation
 
 if TYPE_CHECKING:
@@ -65,13 +76,23 @@ class Sender(Handle[M]):
         `AlreadyExists` for a duplicate, and `Refused` if its handler has failed. After `DeadlineExceeded` the request is deleted,
         and no transaction with a reply to it has succeeded.
         """
-        return await (await self._outbound())._request(
-            Outgoing(receiver, content, dedup_key, envelope=envelope), timeout
-        )
+        mailbox = await self._outbound()
+        request = {
+            **receiver_fields(receiver),
+            "from": mailbox.name,
+            "mesh": mailbox._mesh,
+            "content": data("content", content),
+            "dedup_key": text("dedup_key", dedup_key),
+            "envelope": None if envelope is None else envelope_fields(envelope),
+            "timeout_ms": milliseconds("timeout", timeout),
+        }
+        reply = await self._mode.wait(mailbox._link.connection.request(request, **mailbox._link.trace_headers()))
+        return Reply(reply["from"], reply["content"], reply["headers"])
 
     async def _outbound(self) -> Mailbox[M]:
         """The mailbox from which it sends."""
         raise NotImplementedError
 
     async def _send_one(self, mail: Outgoing | Publication) -> Sent:
-        return (await (await self._outbound())._send([mail]))[0]
+        mailbox = await self._outbound()
+        return (await mailbox._commit_request({}, [mail_fields(mailbox.name, mail)])).sent[0]

@@ -76,7 +76,23 @@ class Watch(Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
     @operation
     async def next(self, timeout: Seconds | None = None) -> Change[T] | None:
         """The next change; None if none comes within `timeout`, or the watch is closed."""
-        return await self._wait(timeout_ms(timeout))
+        wait_ms = timeout_ms(timeout)
+        stream = await self._start()
+        deadline = time.monotonic() + wait_ms / 1000
+        has_waited = False
+        while not self._closed:
+            if self._changes:
+                decode_change = self._changes.popleft()
+                return decode_change()
+            if event := stream.take():
+                self._unpack(*event)
+                continue
+            left_ms = round((deadline - time.monotonic()) * 1000)
+            if has_waited and left_ms <= 0:
+                break
+            await self._mode.wait(stream.ready(max(left_ms, 0)))
+            has_waited = True
+        return None
 
     def close(self) -> None:
         """Ends the watch, and every loop over it. Any thread may call it."""
@@ -108,29 +124,8 @@ class Watch(Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
     async def _exit(self, *, failed: bool) -> None:
         self.close()
 
-    async def _next(self) -> Change[T]:
-        change = await self._wait(timeout_ms(None))
-        if change is None:
-            raise StopAsyncIteration
-        return change
-
-    async def _wait(self, wait_ms: int) -> Change[T] | None:
-        stream = await self._start()
-        deadline = time.monotonic() + wait_ms / 1000
-        has_waited = False
-        while not self._closed:
-            if self._changes:
-                decode_change = self._changes.popleft()
-                return decode_change()
-            if event := stream.take():
-                self._unpack(*event)
-                continue
-            left_ms = round((deadline - time.monotonic()) * 1000)
-            if has_waited and left_ms <= 0:
-                break
-            await self._mode.wait(stream.ready(max(left_ms, 0)))
-            has_waited = True
-        return None
+    async def _next(self) -> Change[T] | None:
+        return await Watch.next.coroutine(self)
 
     def _unpack(self, kind: str, revision: int, changes: list[Fields]) -> None:
         self._revision = self._next_revision

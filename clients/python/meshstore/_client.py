@@ -11,8 +11,7 @@ from typing import TYPE_CHECKING, Any, Callable, TypeVar, overload
 from . import _json, _mesh, _models
 from ._arguments import Seconds, positive_milliseconds, text
 from ._documents import Collection
-from ._engine import EngineRequest
-from ._engine_runner import EngineOptions
+from ._engine_runner import EngineOptions, EngineRunner
 from ._link import Fields, Handle, Link
 from ._locks import Lease, LeaseRequest, Lock
 from ._mail import Envelope, Publication, Sent, mail_fields, sent_of
@@ -184,13 +183,13 @@ class Store(Data[M]):
         state: object = None,
         claim_time: Seconds | None = None,
         **options: Unpack[EngineOptions],
-    ) -> EngineRequest[M]:
+    ) -> EngineRunner[M]:
         """The engine of the named mesh and node. Call `run`, to which `options` apply, or use `with` for a single presence.
 
         If this process dies, its presence expires after `ttl`. `state` is stored as the node state while the engine is present.
         `claim_time` has the same meaning as in `mailbox`.
         """
-        return EngineRequest(self._link, mesh, node, ttl=ttl, state=state, claim_time=claim_time, options=options)
+        return EngineRunner(self._link, mesh, node, ttl=ttl, state=state, claim_time=claim_time, options=options)
 
     def transaction(
         self, *, isolation: Isolation = "serializable", timeout: Seconds = 30, despite_failures: bool = False

@@ -8,7 +8,6 @@ its successor.
 from __future__ import annotations
 
 import time
-from collections import deque
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -17,16 +16,14 @@ from typing import TYPE_CHECKING
 
 from . import _json, _native
 from ._arguments import Seconds, non_negative, text, timeout_ms
-from ._engine_runner import EngineOptions, EngineRunner
 from ._link import Link
 from ._link_report import LinkReport, link_fields
-from ._locks import Lease, release_oldest
+from ._locks import Lease
 from ._mailbox import Delivery, Mailbox
-from ._modes import M, Scope, Stream, operation
+from ._modes import M, Stream, operation
 from ._paths import Metric, Paths, SharedGraph
-from ._process import ProcessLocal
 from ._sender import Sender
-from .errors import Closed, Error, LockLost, NotFound, Unavailable, invalid, wrong_type
+from .errors import Closed, Error, LockLost, NotFound, Unavailable, wrong_type
 
 if TYPE_CHECKING:
     from ._client import Store
@@ -183,46 +180,3 @@ class Engine(Lease[M], Sender[M], Stream[M, Delivery[M]]):
         revision = non_negative("revision", revision)
         request = {"node": self.address, "token": self.token, "revision": revision, "failure": failure}
         return await self._link.write("Presence/ReportRevision", request)
-
-
-class EngineRequest(EngineRunner[M], Scope[M, Engine[M]]):
-    """An engine that is either started with `run`, or given a single presence by `with` or `join`."""
-
-    def __init__(
-        self,
-        link: Link[M],
-        mesh: str,
-        node: str,
-        *,
-        ttl: Seconds,
-        state: object,
-        claim_time: Seconds | None,
-        options: EngineOptions,
-    ) -> None:
-        super().__init__(link, mesh, node, ttl=ttl, state=state, claim_time=claim_time, options=options)
-        self._entered: ProcessLocal[deque[Engine[M]]] = ProcessLocal(deque)
-
-    @operation
-    async def join(self) -> Engine[M]:
-        """Makes the node present, until the engine leaves or the client is closed. Replaces any process joined as this node."""
-        for name in self._options:
-            raise invalid(name, "is an option of `run`, and has no effect with `join` or `with`")
-        if self._is_runner:
-            raise invalid("engine", "has been used as a runner, so call `run`; or call client.engine() again to join")
-        settings = self._settings
-        joining = self._link.connection.join(settings.mesh, self.name, settings.ttl_ms, settings.state_json)
-        guard = await self._mode.acquire(joining, undo=_native.LeaseGuard.release)
-        if self._link.closed:
-            await self._mode.finish(guard.release())
-            raise Closed(f"the client was closed while the engine {self.name} joined")
-        return Engine(self._link, guard, settings.mesh, self.name, self._claim_time)
-
-    async def _enter(self) -> Engine[M]:
-        entered = self._entered.get()
-        if entered:
-            raise invalid("engine", "is in use by another `with`; call client.engine() for each")
-        entered.append(await EngineRequest.join.coroutine(self))
-        return entered[-1]
-
-    async def _exit(self, *, failed: bool) -> None:
-        await release_oldest(self._entered.get(), quietly=failed)

@@ -9,14 +9,16 @@ from typing import TYPE_CHECKING, Any, Generic
 
 from . import _json, _native
 from ._arguments import Seconds, as_list, positive_milliseconds, text
+from ._engine import Engine
 from ._link import Link
 from ._link_report import LinkReport, link_fields
+from ._locks import LeaseScope
 from ._mailbox import Delivery, Mailbox
 from ._modes import M, operation
 from ._paths import Metric, Paths, SharedGraph
 from ._run import Runner, RunOptions, run_settings
 from ._sender import Sender
-from .errors import invalid, wrong_type
+from .errors import Closed, invalid, wrong_type
 
 if TYPE_CHECKING:
     from ._client import Store
@@ -87,11 +89,13 @@ class Presence(Generic[M]):
     mailbox: Mailbox[M]
 
 
-class EngineRunner(Runner[M], Sender[M]):
+class EngineRunner(Runner[M], Sender[M], LeaseScope[M, Engine[M]]):
     """A node of a mesh that is present while it runs. It forwards the mail for other nodes, and rejoins after any outage.
 
     Links, services, state and subscriptions can be declared at any time. These methods never block and are not awaited: the
     runner writes the declarations in the background, and again whenever it rejoins. `ready` waits until they are written.
+
+    Instead of calling `run`, use `with` or `join` for a single presence, and write your own loop over that `Engine`.
     """
 
     def __init__(
@@ -122,6 +126,21 @@ class EngineRunner(Runner[M], Sender[M]):
             handle_transit=_flag("handle_transit", options.get("handle_transit", False)),
         )
         self._run_settings = run_settings(options, EngineOptions)
+
+    @operation
+    async def join(self) -> Engine[M]:
+        """Makes the node present, until the engine leaves or the client is closed. Replaces any process joined as this node."""
+        for name in self._options:
+            raise invalid(name, "is an option of `run`, and has no effect with `join` or `with`")
+        if self._is_runner:
+            raise invalid("engine", "has been used as a runner, so call `run`; or call client.engine() again to join")
+        settings = self._settings
+        joining = self._link.connection.join(settings.mesh, self.name, settings.ttl_ms, settings.state_json)
+        guard = await self._mode.acquire(joining, undo=_native.LeaseGuard.release)
+        if self._link.closed:
+            await self._mode.finish(guard.release())
+            raise Closed(f"the client was closed while the engine {self.name} joined")
+        return Engine(self._link, guard, settings.mesh, self.name, self._claim_time)
 
     def advertise(self, name: str, *, port: int = 0, tags: Iterable[str] = (), ready: bool = True) -> None:
         """Advertises a service, replacing any with the same name. Unless it is `ready`, it is listed but never resolved."""
@@ -200,6 +219,10 @@ class EngineRunner(Runner[M], Sender[M]):
     @property
     def _native_runner(self) -> _native.Runner:
         return self._state.native
+
+    async def _enter(self) -> Engine[M]:
+        self._require_unused("engine")
+        return self._hold(await EngineRunner.join.coroutine(self))
 
     def _end(self) -> None:
         self._state.graph.close()

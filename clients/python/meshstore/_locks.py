@@ -60,20 +60,35 @@ def lease_id(lease: Lease[M] | int | None) -> int | None:
     return lease.id if isinstance(lease, Lease) else lease
 
 
-async def release_oldest(entered: deque[L], *, quietly: bool) -> None:
-    """Ends a `with` block. In a child that was forked within the block, `entered` is empty and nothing is released."""
-    if entered:
-        await entered.popleft()._release(quietly=quietly)
+class LeaseScope(Handle[M], Scope[M, L]):
+    """A context manager that holds a lease, a lock or a presence while its block runs."""
+
+    def __init__(self, link: Link[M]) -> None:
+        super().__init__(link)
+        # One entry for each open `with`; threads may share a lock. There are several only if the older holders have lost it.
+        # An exit releases the oldest, so that a former holder never releases the current one's lock.
+        self._entered: ProcessLocal[deque[L]] = ProcessLocal(deque)
+
+    def _require_unused(self, noun: str) -> None:
+        if self._entered.get():
+            raise invalid(noun, f"is in use by another `with`; call client.{noun}() for each")
+
+    def _hold(self, lease: L) -> L:
+        self._entered.get().append(lease)
+        return lease
+
+    async def _exit(self, *, failed: bool) -> None:
+        # In a child that was forked within the block, there is nothing to release.
+        if entered := self._entered.get():
+            await entered.popleft()._release(quietly=failed)
 
 
-class LeaseRequest(Scope[M, Lease[M]]):
+class LeaseRequest(LeaseScope[M, Lease[M]]):
     """A lease that is granted by `with`, or by `acquire`."""
 
     def __init__(self, link: Link[M], ttl: Seconds) -> None:
-        self._link = link
-        self._mode = link.mode
+        super().__init__(link)
         self._ttl_ms = milliseconds("ttl", ttl)
-        self._entered: ProcessLocal[deque[Lease[M]]] = ProcessLocal(deque)
 
     @operation
     async def acquire(self) -> Lease[M]:
@@ -82,14 +97,8 @@ class LeaseRequest(Scope[M, Lease[M]]):
         return Lease(self._link, guard)
 
     async def _enter(self) -> Lease[M]:
-        entered = self._entered.get()
-        if entered:
-            raise invalid("lease", "is in use by another `with`; call client.lease() for each")
-        entered.append(await LeaseRequest.acquire.coroutine(self))
-        return entered[-1]
-
-    async def _exit(self, *, failed: bool) -> None:
-        await release_oldest(self._entered.get(), quietly=failed)
+        self._require_unused("lease")
+        return self._hold(await LeaseRequest.acquire.coroutine(self))
 
 
 class HeldLock(Lease[M]):
@@ -116,19 +125,15 @@ class Holder:
     since: datetime
 
 
-class Lock(Scope[M, HeldLock[M]]):
+class Lock(LeaseScope[M, HeldLock[M]]):
     """A distributed lock. Waiters are served first come, first served. It is not reentrant."""
 
     def __init__(self, link: Link[M], name: str, *, ttl: Seconds, timeout: Seconds | None, value: bytes | str) -> None:
-        self._link = link
-        self._mode = link.mode
+        super().__init__(link)
         self.name = text("name", name)
         self._value = data("value", value)
         self._ttl_ms = milliseconds("ttl", ttl)
         self._wait_ms = timeout_ms(timeout)
-        # One entry for each open `with`; threads may share this object. There are several only if the older holders have
-        # lost the lock. An exit releases the oldest, so that a former holder never releases the current one's lock.
-        self._entered: ProcessLocal[deque[HeldLock[M]]] = ProcessLocal(deque)
 
     @operation
     async def acquire(self) -> HeldLock[M]:
@@ -159,9 +164,4 @@ class Lock(Scope[M, HeldLock[M]]):
         return None if guard is None else HeldLock(self._link, guard)
 
     async def _enter(self) -> HeldLock[M]:
-        held = await Lock.acquire.coroutine(self)
-        self._entered.get().append(held)
-        return held
-
-    async def _exit(self, *, failed: bool) -> None:
-        await release_oldest(self._entered.get(), quietly=failed)
+        return self._hold(await Lock.acquire.coroutine(self))

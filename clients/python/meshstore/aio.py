@@ -177,7 +177,7 @@ if TYPE_CHECKING:
     DeliveryTransaction = _delivery_transaction.DeliveryTransaction[Asyncio]
     Consumer = _consumer.Consumer[Asyncio]
     Engine = _engine.Engine[Asyncio]
-    EngineRunner = _engine.EngineRequest[Asyncio]
+    EngineRunner = _engine_runner.EngineRunner[Asyncio]
     MailboxRunner = _run.MailboxRunner[Asyncio]
     Presence = _engine_runner.Presence[Asyncio]
     Paths = _paths.Paths[Asyncio]
@@ -197,7 +197,7 @@ else:
     DeliveryTransaction = asyncio_class(_delivery_transaction.DeliveryTransaction)
     Consumer = asyncio_class(_consumer.Consumer)
     Engine = asyncio_class(_engine.Engine)
-    EngineRunner = asyncio_class(_engine.EngineRequest)
+    EngineRunner = asyncio_class(_engine_runner.EngineRunner)
     MailboxRunner = asyncio_class(_run.MailboxRunner)
     Presence = _engine_runner.Presence
     Paths = asyncio_class(_paths.Paths)

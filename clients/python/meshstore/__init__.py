@@ -22,178 +22,44 @@ except ImportError as error:
         "install a wheel for this platform, or build one: pip install ./clients/python"
     ) from error
 
-from . import (
-    _client,
-    _connecting,
-    _consumer,
-    _delivery_transaction,
-    _documents,
-    _engine,
-    _engine_runner,
-    _locks,
-    _mailbox,
-    _paths,
-    _results,
-    _run,
-    _values,
-    _watch,
-)
+from . import _common, _connecting, _generic
 from . import aio as aio
 from ._arguments import text
-from ._bulk import BulkWriteResult, DeleteMany, DeleteOne, InsertOne, ReplaceOne, UpdateMany, UpdateOne, WriteRequest
+from ._common import *  # noqa: F403
 from ._connector import Connector
-from ._contract import Contract
-from ._documents import Index, Updated
-from ._engine import ReportedLinks
-from ._engine_runner import Instance, Resolved
 from ._link import Link
-from ._link_report import LinkReport
-from ._locks import Holder
-from ._mail import Envelope, Outgoing, Publication, Relay, Reply, Sent, Service
-from ._mailbox import Committed, DeadLetter, DiscardedMail, MailboxSettings, MailboxStatus, Subscription, Writes
-from ._mesh import Message
-from ._message_trace import MessageFate, MessageHop, MessageTrace
 from ._modes import Blocking, block_on
-from ._paths import FoundPaths, Path
-from ._results import Entry
-from ._run import RunStatus, StopReason, Undeliverable
-from ._watch import Change
-from .errors import (
-    AlreadyExists,
-    Cause,
-    Closed,
-    ConditionFailed,
-    Conflict,
-    DeadlineExceeded,
-    DuplicateKey,
-    Error,
-    InvalidArgument,
-    LockLost,
-    Misfit,
-    NotFound,
-    OutcomeUnknown,
-    PermissionDenied,
-    QuotaExceeded,
-    Refused,
-    RevisionGone,
-    TransactionAborted,
-    Unauthenticated,
-    Unavailable,
-    UnsupportedType,
-)
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
-
-__all__ = [
-    "AlreadyExists",
-    "BulkWriteResult",
-    "Cause",
-    "Change",
-    "Client",
-    "Closed",
-    "Collection",
-    "Committed",
-    "ConditionFailed",
-    "Conflict",
-    "Consumer",
-    "Contract",
-    "DeadLetter",
-    "DeadlineExceeded",
-    "DeleteMany",
-    "DeleteOne",
-    "Delivery",
-    "DeliveryTransaction",
-    "DiscardedMail",
-    "DuplicateKey",
-    "Engine",
-    "EngineRunner",
-    "Entry",
-    "Envelope",
-    "Error",
-    "FoundPaths",
-    "HeldLock",
-    "Holder",
-    "Index",
-    "InsertOne",
-    "Instance",
-    "InvalidArgument",
-    "Lease",
-    "LinkReport",
-    "Lock",
-    "LockLost",
-    "Mailbox",
-    "MailboxRunner",
-    "MailboxSettings",
-    "MailboxStatus",
-    "Message",
-    "MessageFate",
-    "MessageHop",
-    "MessageTrace",
-    "Misfit",
-    "Namespace",
-    "NotFound",
-    "OutcomeUnknown",
-    "Outgoing",
-    "Pages",
-    "Path",
-    "Paths",
-    "PermissionDenied",
-    "Presence",
-    "Publication",
-    "QuotaExceeded",
-    "Refused",
-    "Relay",
-    "ReplaceOne",
-    "Reply",
-    "ReportedLinks",
-    "Resolved",
-    "RevisionGone",
-    "RunStatus",
-    "Sent",
-    "Service",
-    "StopReason",
-    "Store",
-    "Subscription",
-    "Transaction",
-    "TransactionAborted",
-    "Unauthenticated",
-    "Unavailable",
-    "Undeliverable",
-    "UnsupportedType",
-    "UpdateMany",
-    "UpdateOne",
-    "Updated",
-    "Watch",
-    "WriteRequest",
-    "Writes",
-    "connect",
-]
+else:
+    # Type checkers find the same names without this list, and could not evaluate it.
+    __all__ = [name for name in (*dir(_common), *dir(_generic), "connect") if not name.startswith("_")]
 
 __version__ = _native.VERSION
 
 _T = TypeVar("_T")
 
 # Type aliases for annotations: the generic classes in their blocking mode.
-Client = _client.Client[Blocking]
-Store = _client.Store[Blocking]
-Transaction = _client.Transaction[Blocking]
-Collection = _documents.Collection[Blocking, _T]
-Namespace = _values.Namespace[Blocking]
-Lock = _locks.Lock[Blocking]
-HeldLock = _locks.HeldLock[Blocking]
-Lease = _locks.Lease[Blocking]
-Mailbox = _mailbox.Mailbox[Blocking]
-Delivery = _mailbox.Delivery[Blocking]
-DeliveryTransaction = _delivery_transaction.DeliveryTransaction[Blocking]
-Consumer = _consumer.Consumer[Blocking]
-Engine = _engine.Engine[Blocking]
-EngineRunner = _engine_runner.EngineRunner[Blocking]
-MailboxRunner = _run.MailboxRunner[Blocking]
-Presence = _engine_runner.Presence[Blocking]
-Paths = _paths.Paths[Blocking]
-Pages = _results.Pages[Blocking, _T]
-Watch = _watch.Watch[Blocking, _T]
+Client = _generic.Client[Blocking]
+Store = _generic.Store[Blocking]
+Transaction = _generic.Transaction[Blocking]
+Collection = _generic.Collection[Blocking, _T]
+Namespace = _generic.Namespace[Blocking]
+Lock = _generic.Lock[Blocking]
+HeldLock = _generic.HeldLock[Blocking]
+Lease = _generic.Lease[Blocking]
+Mailbox = _generic.Mailbox[Blocking]
+Delivery = _generic.Delivery[Blocking]
+DeliveryTransaction = _generic.DeliveryTransaction[Blocking]
+Consumer = _generic.Consumer[Blocking]
+Engine = _generic.Engine[Blocking]
+EngineRunner = _generic.EngineRunner[Blocking]
+MailboxRunner = _generic.MailboxRunner[Blocking]
+Presence = _generic.Presence[Blocking]
+Paths = _generic.Paths[Blocking]
+Pages = _generic.Pages[Blocking, _T]
+Watch = _generic.Watch[Blocking, _T]
 
 
 def connect(
@@ -219,4 +85,4 @@ def connect(
     service = text("service", service)
     settings = target.settings()
     connection = _native.Connection.lazy(settings) if lazy else block_on(_native.Connection.open(settings))
-    return _client.Client(Link(Blocking(), Connector(target, connection), service))
+    return _generic.Client(Link(Blocking(), Connector(target, connection), service))

@@ -12,197 +12,44 @@ from __future__ import annotations
 from collections.abc import Generator, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from . import (
-    _client,
-    _connecting,
-    _consumer,
-    _delivery_transaction,
-    _documents,
-    _engine,
-    _engine_runner,
-    _locks,
-    _mailbox,
-    _native,
-    _paths,
-    _results,
-    _run,
-    _values,
-    _watch,
-)
+from . import _common, _connecting, _generic, _native
 from ._arguments import text
-from ._bulk import BulkWriteResult, DeleteMany, DeleteOne, InsertOne, ReplaceOne, UpdateMany, UpdateOne, WriteRequest
+from ._common import *  # noqa: F403
 from ._connector import Connector
-from ._contract import Contract
-from ._documents import Index, Updated
-from ._engine import ReportedLinks
-from ._engine_runner import Instance, Resolved
 from ._link import Link
-from ._link_report import LinkReport
-from ._locks import Holder
-from ._mail import Envelope, Outgoing, Publication, Relay, Reply, Sent, Service
-from ._mailbox import Committed, DeadLetter, DiscardedMail, MailboxSettings, MailboxStatus, Subscription, Writes
-from ._mesh import Message
-from ._message_trace import MessageFate, MessageHop, MessageTrace
 from ._modes import Asyncio, asyncio_class
-from ._paths import FoundPaths, Path
-from ._results import Entry
-from ._run import RunStatus, StopReason, Undeliverable
-from ._watch import Change
-from .errors import (
-    AlreadyExists,
-    Cause,
-    Closed,
-    ConditionFailed,
-    Conflict,
-    DeadlineExceeded,
-    DuplicateKey,
-    Error,
-    InvalidArgument,
-    LockLost,
-    Misfit,
-    NotFound,
-    OutcomeUnknown,
-    PermissionDenied,
-    QuotaExceeded,
-    Refused,
-    RevisionGone,
-    TransactionAborted,
-    Unauthenticated,
-    Unavailable,
-    UnsupportedType,
-)
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
-
-__all__ = [
-    "AlreadyExists",
-    "BulkWriteResult",
-    "Cause",
-    "Change",
-    "Client",
-    "Closed",
-    "Collection",
-    "Committed",
-    "ConditionFailed",
-    "Conflict",
-    "Consumer",
-    "Contract",
-    "DeadLetter",
-    "DeadlineExceeded",
-    "DeleteMany",
-    "DeleteOne",
-    "Delivery",
-    "DeliveryTransaction",
-    "DiscardedMail",
-    "DuplicateKey",
-    "Engine",
-    "EngineRunner",
-    "Entry",
-    "Envelope",
-    "Error",
-    "FoundPaths",
-    "HeldLock",
-    "Holder",
-    "Index",
-    "InsertOne",
-    "Instance",
-    "InvalidArgument",
-    "Lease",
-    "LinkReport",
-    "Lock",
-    "LockLost",
-    "Mailbox",
-    "MailboxRunner",
-    "MailboxSettings",
-    "MailboxStatus",
-    "Message",
-    "MessageFate",
-    "MessageHop",
-    "MessageTrace",
-    "Misfit",
-    "Namespace",
-    "NotFound",
-    "OutcomeUnknown",
-    "Outgoing",
-    "Pages",
-    "Path",
-    "Paths",
-    "PermissionDenied",
-    "Presence",
-    "Publication",
-    "QuotaExceeded",
-    "Refused",
-    "Relay",
-    "ReplaceOne",
-    "Reply",
-    "ReportedLinks",
-    "Resolved",
-    "RevisionGone",
-    "RunStatus",
-    "Sent",
-    "Service",
-    "StopReason",
-    "Store",
-    "Subscription",
-    "Transaction",
-    "TransactionAborted",
-    "Unauthenticated",
-    "Unavailable",
-    "Undeliverable",
-    "UnsupportedType",
-    "UpdateMany",
-    "UpdateOne",
-    "Updated",
-    "Watch",
-    "WriteRequest",
-    "Writes",
-    "connect",
-]
+else:
+    # Type checkers find the same names without this list, and could not evaluate it.
+    __all__ = [name for name in (*dir(_common), *dir(_generic), "connect") if not name.startswith("_")]
 
 _T = TypeVar("_T")
 
-# For annotations, and as the `spec` of mocks.
+# For annotations. At run time they are the generated classes with coroutine functions, which can be the `spec` of a mock.
 if TYPE_CHECKING:
-    Client = _client.Client[Asyncio]
-    Store = _client.Store[Asyncio]
-    Transaction = _client.Transaction[Asyncio]
-    Collection = _documents.Collection[Asyncio, _T]
-    Namespace = _values.Namespace[Asyncio]
-    Lock = _locks.Lock[Asyncio]
-    HeldLock = _locks.HeldLock[Asyncio]
-    Lease = _locks.Lease[Asyncio]
-    Mailbox = _mailbox.Mailbox[Asyncio]
-    Delivery = _mailbox.Delivery[Asyncio]
-    DeliveryTransaction = _delivery_transaction.DeliveryTransaction[Asyncio]
-    Consumer = _consumer.Consumer[Asyncio]
-    Engine = _engine.Engine[Asyncio]
-    EngineRunner = _engine_runner.EngineRunner[Asyncio]
-    MailboxRunner = _run.MailboxRunner[Asyncio]
-    Presence = _engine_runner.Presence[Asyncio]
-    Paths = _paths.Paths[Asyncio]
-    Pages = _results.Pages[Asyncio, _T]
-    Watch = _watch.Watch[Asyncio, _T]
+    Client = _generic.Client[Asyncio]
+    Store = _generic.Store[Asyncio]
+    Transaction = _generic.Transaction[Asyncio]
+    Collection = _generic.Collection[Asyncio, _T]
+    Namespace = _generic.Namespace[Asyncio]
+    Lock = _generic.Lock[Asyncio]
+    HeldLock = _generic.HeldLock[Asyncio]
+    Lease = _generic.Lease[Asyncio]
+    Mailbox = _generic.Mailbox[Asyncio]
+    Delivery = _generic.Delivery[Asyncio]
+    DeliveryTransaction = _generic.DeliveryTransaction[Asyncio]
+    Consumer = _generic.Consumer[Asyncio]
+    Engine = _generic.Engine[Asyncio]
+    EngineRunner = _generic.EngineRunner[Asyncio]
+    MailboxRunner = _generic.MailboxRunner[Asyncio]
+    Presence = _generic.Presence[Asyncio]
+    Paths = _generic.Paths[Asyncio]
+    Pages = _generic.Pages[Asyncio, _T]
+    Watch = _generic.Watch[Asyncio, _T]
 else:
-    Client = asyncio_class(_client.Client)
-    Store = asyncio_class(_client.Store)
-    Transaction = asyncio_class(_client.Transaction)
-    Collection = asyncio_class(_documents.Collection)
-    Namespace = asyncio_class(_values.Namespace)
-    Lock = asyncio_class(_locks.Lock)
-    HeldLock = asyncio_class(_locks.HeldLock)
-    Lease = asyncio_class(_locks.Lease)
-    Mailbox = asyncio_class(_mailbox.Mailbox)
-    Delivery = asyncio_class(_mailbox.Delivery)
-    DeliveryTransaction = asyncio_class(_delivery_transaction.DeliveryTransaction)
-    Consumer = asyncio_class(_consumer.Consumer)
-    Engine = asyncio_class(_engine.Engine)
-    EngineRunner = asyncio_class(_engine_runner.EngineRunner)
-    MailboxRunner = asyncio_class(_run.MailboxRunner)
-    Presence = _engine_runner.Presence
-    Paths = asyncio_class(_paths.Paths)
-    Pages = asyncio_class(_results.Pages)
-    Watch = asyncio_class(_watch.Watch)
+    globals().update({name: asyncio_class(cls) for name, cls in vars(_generic).items() if name in __all__})
 
 
 def connect(
@@ -235,7 +82,7 @@ class Connecting:
         else:
             connection = await Asyncio.wait(_native.Connection.open(self._settings))
         connector = Connector(self._target, connection)
-        self._client = _client.Client(Link(Asyncio(), connector, self._service))
+        self._client = _generic.Client(Link(Asyncio(), connector, self._service))
         return self._client
 
     def __reduce__(self) -> tuple[object, ...]:

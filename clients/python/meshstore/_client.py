@@ -14,12 +14,13 @@ from ._documents import Collection
 from ._engine_runner import EngineOptions, EngineRunner
 from ._link import Fields, Handle, Link
 from ._locks import Lease, LeaseRequest, Lock
-from ._mail import Envelope, Publication, Sent, mail_fields, sent_of
+from ._mail import Publication, Sent, mail_fields, sent_of
 from ._mailbox import Mailbox, Mailboxes
 from ._mesh import ListedRecords, Messages, Records
 from ._modes import Asyncio, Blocking, M, Scope, operation
 from ._repositories import Registry
 from ._results import Pages
+from ._sender import MailOptions
 from ._topology import Topology
 from ._transactions import Attempt, Isolation, transact
 from ._values import Namespace
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 T = TypeVar("T")
+Tx = TypeVar("Tx", bound="BaseTransaction[Any]")
 
 _MAX_DEADLINE_MS = 300_000
 _CLOSE_TIMEOUT_MS = 2_000
@@ -95,53 +97,56 @@ class Data(Handle[M]):
         return await self._link.call(method, {} if request is None else request)
 
 
-class Transaction(Data[M]):
+class BaseTransaction(Data[M]):
+    """What the transactions of a client and of a delivery share. They differ in who sends their mail."""
+
+    revision: int | None = None
+    """The revision that contains the writes, once they are committed."""
+    _has_ended = False
+
+    async def _commit(self, attempt: Attempt[M]) -> None:
+        self.revision = await attempt.commit()
+
+
+class Transaction(BaseTransaction[M]):
     """Reads and writes that take effect atomically. Other clients do not see the writes before the commit.
 
     A `put` without a condition returns 0 at once, and travels with the next other call or the commit, which raises its error.
     """
 
-    revision: int | None = None
-    """The revision that contains the writes, once they are committed."""
-
     @write_operation
-    async def publish(
-        self,
-        sender: str,
-        subject: str,
-        content: bytes | str,
-        *,
-        dedup_key: str = "",
-        envelope: Envelope | None = None,
-        delay: Seconds = 0,
-        ttl: Seconds | None = None,
-    ) -> Sent:
+    async def publish(self, sender: str, subject: str, content: bytes | str, **options: Unpack[MailOptions]) -> Sent:
         """Publishes a message with the commit; see `Mailbox.publish`."""
-        mail = mail_fields(text("sender", sender), Publication(subject, content, dedup_key, envelope, delay, ttl))
+        mail = mail_fields(text("sender", sender), Publication(subject, content, **options))
         response = await self._link.call("Mailbox/Commit", {"mail": [mail]})
         return sent_of(response["receipts"], response["revision"])[0]
 
 
-class TransactionRequest(Scope[M, Transaction[M]]):
+class TransactionRequest(Scope[M, Tx]):
     """A context manager that begins a transaction, and commits it unless the block raises or one of its writes fails."""
 
-    def __init__(self, link: Link[M], isolation: Isolation, timeout: Seconds, *, despite_failures: bool) -> None:
+    def __init__(self, link: Link[M], attempt: Attempt[M], view: Callable[[Link[M]], Tx]) -> None:
+        """`view` builds the object that the block gets."""
         self._mode = link.mode
-        self._attempt = Attempt(link, isolation, timeout, despite_failures=despite_failures)
+        self._attempt = attempt
+        self._view = view
         self._used = False
 
-    async def _enter(self) -> Transaction[M]:
+    async def _enter(self) -> Tx:
         if self._used:
-            raise invalid("transaction", "has been used; call client.transaction() for each `with`")
+            raise invalid("transaction", "has been used; call transaction() again for each `with`")
         self._used = True
-        self._transaction = Transaction(self._attempt.begin())
+        self._transaction = self._view(self._attempt.begin())
         return self._transaction
 
     async def _exit(self, *, failed: bool) -> None:
-        if failed:
-            await self._attempt.roll_back()
-        else:
-            self._transaction.revision = await self._attempt.commit()
+        try:
+            if not failed:
+                await self._transaction._commit(self._attempt)
+        finally:
+            self._transaction._has_ended = True
+            if self._transaction.revision is None:
+                await self._attempt.roll_back()
 
 
 class Store(Data[M]):
@@ -193,13 +198,14 @@ class Store(Data[M]):
 
     def transaction(
         self, *, isolation: Isolation = "serializable", timeout: Seconds = 30, despite_failures: bool = False
-    ) -> TransactionRequest[M]:
+    ) -> TransactionRequest[M, Transaction[M]]:
         """A transaction for use in a `with` statement. Raises `TransactionAborted` on a conflict or after `timeout`.
 
         If the block continues after a write has failed, nothing is committed and `with` raises `Refused`, unless
         `despite_failures` is set. `AlreadyExists`, `ConditionFailed` and `NotFound` do not count as failures.
         """
-        return TransactionRequest(self._link, isolation, timeout, despite_failures=despite_failures)
+        attempt = Attempt(self._link, timeout, isolation=isolation, despite_failures=despite_failures)
+        return TransactionRequest(self._link, attempt, Transaction)
 
     # `operation` cannot express that the type of `body` depends on the mode, so these overloads declare it.
     @overload
@@ -219,7 +225,7 @@ class Store(Data[M]):
                 raise invalid("body", "must be an async function with meshstore.aio, and an ordinary one without")
             if inspect.isawaitable(result):
                 result = await result
-            transaction.revision = await attempt.commit()
+            await transaction._commit(attempt)
             return result
 
         return await transact(self._link, run, timeout)

@@ -31,12 +31,14 @@ from ._modes import M, Stream, operation
 from ._results import Pages, datetime_from_ms
 from ._run import MailboxRunner, RunOptions, StopReason
 from ._sender import Sender
+from ._transactions import Attempt
 from .errors import Closed, ConditionFailed, invalid, wrong_type
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-    from ._delivery_transaction import DeliveryTransactionRequest
+    from ._client import TransactionRequest
+    from ._delivery_transaction import DeliveryTransaction
 
 # The maximum wait of one long poll. A node responds sooner if the attempt's deadline is shorter.
 POLL_MS = 5_000
@@ -546,14 +548,16 @@ class Delivery(Handle[M]):
         self._is_settled = True
         return committed.sent[0]
 
-    def transaction(self, *, timeout: Seconds = 30) -> DeliveryTransactionRequest[M]:
+    def transaction(self, *, timeout: Seconds = 30) -> TransactionRequest[M, DeliveryTransaction[M]]:
         """A transaction for use in `with`, which acknowledges the message when it commits. So its effects happen exactly once.
 
         On a conflict it raises `TransactionAborted`. You then still have the claim, and a runner repeats its handler.
         """
-        from ._delivery_transaction import DeliveryTransactionRequest  # noqa: PLC0415 (it has all data, and so mailboxes)
+        from ._client import TransactionRequest  # noqa: PLC0415 (a store has mailboxes, and a transaction has its data)
+        from ._delivery_transaction import DeliveryTransaction  # noqa: PLC0415
 
-        return DeliveryTransactionRequest(self._mailbox._link, self, timeout)
+        link = self._mailbox._link
+        return TransactionRequest(link, Attempt(link, timeout), lambda inside: DeliveryTransaction(inside, self))
 
     @operation
     async def commit(self, *, send: Iterable[Mail] = (), writes: Writes | None = None) -> Committed:

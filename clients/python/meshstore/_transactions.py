@@ -43,7 +43,9 @@ async def call_all(link: Link[M], calls: Sequence[tuple[str, Fields]], *, commit
 class Attempt(Generic[M]):
     """One transaction, from its beginning to its commit or rollback."""
 
-    def __init__(self, link: Link[M], isolation: Isolation, timeout: Seconds, *, despite_failures: bool) -> None:
+    def __init__(
+        self, link: Link[M], timeout: Seconds, *, isolation: Isolation = "serializable", despite_failures: bool = False
+    ) -> None:
         if isolation not in ("serializable", "read_committed"):
             raise invalid("isolation", "must be serializable or read_committed")
         self._timeout_ms = positive_milliseconds("timeout", timeout)
@@ -65,14 +67,9 @@ class Attempt(Generic[M]):
         self._native.defer(method, request)
 
     async def commit(self) -> int:
-        """Returns the revision that contains the writes."""
-        try:
-            self._writes.check(despite_failures=self._despite_failures)
-            return (await call_all(self._link, [], commit=True)).revision
-        except BaseException:
-            # The commit may not have been sent. If it was, the rollback changes nothing.
-            await self.roll_back()
-            raise
+        """Returns the revision that contains the writes. If it raises, call `roll_back`: the commit may not have been sent."""
+        self._writes.check(despite_failures=self._despite_failures)
+        return (await call_all(self._link, [], commit=True)).revision
 
     async def roll_back(self) -> None:
         # Do not mask the exception that is propagating; the timeout ends the transaction anyway.
@@ -85,7 +82,7 @@ async def transact(link: Link[M], run: Callable[[Attempt[M]], Awaitable[T]], tim
     deadline = time.monotonic() + milliseconds("timeout", timeout) / 1000
     backoff_s = 0.005
     while True:
-        attempt = Attempt(link, "serializable", timeout, despite_failures=False)
+        attempt = Attempt(link, timeout)
         try:
             return await run(attempt)
         except BaseException as error:

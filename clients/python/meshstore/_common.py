@@ -13,10 +13,10 @@ from ._bulk import WriteRequest as WriteRequest
 from ._contract import Contract as Contract
 from ._documents import Index as Index
 from ._documents import Updated as Updated
+from ._engine import LinkReport as LinkReport
 from ._engine import ReportedLinks as ReportedLinks
 from ._engine_runner import Instance as Instance
 from ._engine_runner import Resolved as Resolved
-from ._link_report import LinkReport as LinkReport
 from ._locks import Holder as Holder
 from ._mail import Envelope as Envelope
 from ._mail import Outgoing as Outgoing

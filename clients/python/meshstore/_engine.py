@@ -12,21 +12,27 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING
 
 from . import _json, _native
-from ._arguments import Seconds, non_negative, text, timeout_ms
-from ._link import Link
-from ._link_report import LinkReport, link_fields
-from ._locks import Lease
+from ._arguments import Seconds, microseconds, non_negative, text, timeout_ms
+from ._link import Fields, Link
+from ._locks import FencedLease
 from ._mailbox import Delivery, Mailbox
 from ._modes import M, Stream, operation
 from ._paths import Metric, Paths, SharedGraph
 from ._sender import Sender
 from .errors import Closed, Error, LockLost, NotFound, Unavailable, wrong_type
 
-if TYPE_CHECKING:
-    from ._client import Store
+
+@dataclass(frozen=True)
+class LinkReport:
+    """The state of a link to a peer, as observed by one node."""
+
+    up: bool = True
+    latency: Seconds | None = None
+    """None if it was not measured."""
+    loss: float = 0.0
+    """The packet loss rate, from 0 to 1."""
 
 
 @dataclass(frozen=True)
@@ -38,7 +44,7 @@ class ReportedLinks:
     """The peers that are not in the mesh, for example because they were just evicted. Their reports were left out."""
 
 
-class Engine(Lease[M], Sender[M], Stream[M, Delivery[M]]):
+class Engine(FencedLease[M], Sender[M], Stream[M, Delivery[M]]):
     """A node of a mesh that is present until it leaves. Iterating over it claims its messages, until the presence ends.
 
     It is also the lease of that presence: keys that are written with `lease=engine` are deleted when it ends.
@@ -47,19 +53,12 @@ class Engine(Lease[M], Sender[M], Stream[M, Delivery[M]]):
     def __init__(
         self, link: Link[M], guard: _native.LeaseGuard, mesh: str, name: str, claim_time: Seconds | None
     ) -> None:
-        from ._client import Store  # noqa: PLC0415 (a store has engines, and an engine has a store)
-
         super().__init__(link, guard)
-        fenced = link.pin(guard.fenced())
         self.name = name
         """The name of the node in its mesh."""
         self.address = guard.address()
         """The name of its mailbox, node state and grants: the node's name, or `MESH/NAME` if another mesh had it first."""
-        self.token = guard.token
-        """The fencing token, which is greater than those of all earlier presences of the node."""
-        self.client: Store[M] = Store(fenced)
-        """A client whose writes raise `LockLost` once the presence has ended."""
-        self.mailbox: Mailbox[M] = Mailbox(fenced, self.address, claim_time=claim_time, lease=self.id, mesh=mesh)
+        self.mailbox = Mailbox(self.client._link, self.address, claim_time=claim_time, lease=self.id, mesh=mesh)
         """The mailbox, for batches, dead letters and settings. Receiver names are resolved within this mesh."""
         self._graph = SharedGraph(name, partial(self._link.native.follow_graph, name, self.address))
 
@@ -138,7 +137,8 @@ class Engine(Lease[M], Sender[M], Stream[M, Delivery[M]]):
             wait_ms = round((deadline - time.monotonic()) * 1000)
             if wait_ms <= 0 and not self.lost:
                 return None
-        if not self._has_left and await self._is_replaced():
+        has_left = self._guard not in self._link.resources.guards
+        if not has_left and await self._is_replaced():
             raise LockLost(f"another process has joined as the node {self.name}, and has replaced this one; stop it")
         if has_timed_out or self._guard.has_timed_out():
             raise Unavailable(
@@ -154,10 +154,6 @@ class Engine(Lease[M], Sender[M], Stream[M, Delivery[M]]):
 
     def __repr__(self) -> str:
         return f"<Engine {self.name!r}>"
-
-    @property
-    def _has_left(self) -> bool:
-        return self._guard not in self._link.resources.guards
 
     async def _outbound(self) -> Mailbox[M]:
         return self.mailbox
@@ -180,3 +176,12 @@ class Engine(Lease[M], Sender[M], Stream[M, Delivery[M]]):
         revision = non_negative("revision", revision)
         request = {"node": self.address, "token": self.token, "revision": revision, "failure": failure}
         return await self._link.write("Presence/ReportRevision", request)
+
+
+def link_fields(peer: str, report: LinkReport) -> Fields:
+    if not isinstance(report, LinkReport):
+        raise wrong_type("links", "a dict of LinkReport by peer", report)
+    if not isinstance(report.up, bool):
+        raise wrong_type("up", "a bool", report.up)
+    latency_us = None if report.latency is None else microseconds("latency", report.latency)
+    return {"peer": peer, "up": report.up, "latency_us": latency_us, "loss": report.loss}

@@ -9,9 +9,8 @@ from typing import TYPE_CHECKING, Any, Generic
 
 from . import _json, _native
 from ._arguments import Seconds, as_list, positive_milliseconds, text
-from ._engine import Engine
+from ._engine import Engine, LinkReport, link_fields
 from ._link import Link
-from ._link_report import LinkReport, link_fields
 from ._locks import LeaseScope
 from ._mailbox import Delivery, Mailbox
 from ._modes import M, operation

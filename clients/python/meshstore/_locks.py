@@ -101,8 +101,8 @@ class LeaseRequest(LeaseScope[M, Lease[M]]):
         return self._hold(await LeaseRequest.acquire.coroutine(self))
 
 
-class HeldLock(Lease[M]):
-    """An acquired lock, together with its lease."""
+class FencedLease(Lease[M]):
+    """The lease of something that has one holder at a time: a lock, or the presence of a node."""
 
     def __init__(self, link: Link[M], guard: _native.LeaseGuard) -> None:
         from ._client import Store  # noqa: PLC0415 (a store has locks, and a lock has a store)
@@ -111,7 +111,11 @@ class HeldLock(Lease[M]):
         self.token = guard.token
         """The fencing token, which is greater than those of all earlier holders."""
         self.client: Store[M] = Store(link.pin(guard.fenced()))
-        """A client whose writes raise `LockLost` once the lock is no longer yours. Make the protected writes through it."""
+        """A client whose writes raise `LockLost` once you are no longer the holder. Make the protected writes through it."""
+
+
+class HeldLock(FencedLease[M]):
+    """An acquired lock, together with its lease."""
 
 
 @dataclass(frozen=True)

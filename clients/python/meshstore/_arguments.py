@@ -69,6 +69,12 @@ def non_negative(name: str, number: int) -> int:
     return number
 
 
+def flag(name: str, value: bool) -> bool:
+    if not isinstance(value, bool):
+        raise wrong_type(name, "a bool", value)
+    return value
+
+
 def text(name: str, value: str) -> str:
     """A required str. In a request None would mean an absent field, which often selects everything."""
     if not isinstance(value, str):
@@ -76,7 +82,7 @@ def text(name: str, value: str) -> str:
     return value
 
 
-def data(name: str, value: bytes | str) -> bytes:
+def data(name: str, value: object) -> bytes:
     """Bytes, or a str in UTF-8."""
     if isinstance(value, (bytes, bytearray, memoryview)):
         return bytes(value)

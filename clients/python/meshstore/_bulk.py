@@ -7,12 +7,12 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any, Generic, Literal, TypeVar, Union
 
-from ._arguments import Seconds, as_list
+from ._arguments import Seconds, as_list, flag
 from ._link import Fields, Link
 from ._requests import Filter, document_json, filter_json, update_fields
 from ._transactions import Attempt, call_all, transact
 from ._typed import Decoder
-from .errors import Error, UnsupportedType, invalid, wrong_type
+from .errors import Error, UnsupportedType, invalid
 
 T = TypeVar("T")
 
@@ -146,11 +146,9 @@ def _step(model: type | None, index: int, request: object) -> _Step:
     if isinstance(request, (DeleteOne, DeleteMany)):
         return _Step("delete", index, {"filter_json": filter_json(request.filter), "limit": limit})
     if isinstance(request, ReplaceOne):
-        if not isinstance(request.upsert, bool):
-            raise wrong_type("upsert", "a bool", request.upsert)
         replacement = document_json(model, request.replacement)
         fields = {"filter_json": filter_json(request.filter), "replacement_json": replacement}
-        return _Step("update", index, {**fields, "upsert": request.upsert})
+        return _Step("update", index, {**fields, "upsert": flag("upsert", request.upsert)})
     kinds = "InsertOne, UpdateOne, UpdateMany, ReplaceOne, DeleteOne or DeleteMany"
     raise invalid("requests", f"each must be an {kinds} that is imported from meshstore", UnsupportedType)
 

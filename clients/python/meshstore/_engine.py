@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from . import _json, _native
-from ._arguments import Seconds, microseconds, non_negative, text, timeout_ms
+from ._arguments import Seconds, flag, microseconds, non_negative, text, timeout_ms
 from ._link import Fields, Link
 from ._locks import FencedLease
 from ._mailbox import Delivery, Mailbox
@@ -181,7 +181,5 @@ class Engine(FencedLease[M], Sender[M], Stream[M, Delivery[M]]):
 def link_fields(peer: str, report: LinkReport) -> Fields:
     if not isinstance(report, LinkReport):
         raise wrong_type("links", "a dict of LinkReport by peer", report)
-    if not isinstance(report.up, bool):
-        raise wrong_type("up", "a bool", report.up)
     latency_us = None if report.latency is None else microseconds("latency", report.latency)
-    return {"peer": peer, "up": report.up, "latency_us": latency_us, "loss": report.loss}
+    return {"peer": peer, "up": flag("up", report.up), "latency_us": latency_us, "loss": report.loss}

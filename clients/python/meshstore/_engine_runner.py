@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic
 
 from . import _json, _native
-from ._arguments import Seconds, as_list, positive_milliseconds, text
+from ._arguments import Seconds, as_list, flag, positive_milliseconds, text
 from ._engine import Engine, LinkReport, link_fields
 from ._link import Link
 from ._locks import LeaseScope
@@ -121,8 +121,8 @@ class EngineRunner(Runner[M], Sender[M], LeaseScope[M, Engine[M]]):
             # Checked now, so that a mistake does not replace a running engine first.
             claim_ms=positive_milliseconds("claim_time", claim_time),
             cache=_cache_path(options.get("cache")),
-            assume_links=_flag("assume_links", options.get("assume_links", True)),
-            handle_transit=_flag("handle_transit", options.get("handle_transit", False)),
+            assume_links=flag("assume_links", options.get("assume_links", True)),
+            handle_transit=flag("handle_transit", options.get("handle_transit", False)),
         )
         self._run_settings = run_settings(options, EngineOptions)
 
@@ -144,7 +144,7 @@ class EngineRunner(Runner[M], Sender[M], LeaseScope[M, Engine[M]]):
     def advertise(self, name: str, *, port: int = 0, tags: Iterable[str] = (), ready: bool = True) -> None:
         """Advertises a service, replacing any with the same name. Unless it is `ready`, it is listed but never resolved."""
         service = {"name": text("name", name), "port": port, "tags": as_list("tags", tags)}
-        self._native_runner.advertise({**service, "ready": _flag("ready", ready)})
+        self._native_runner.advertise({**service, "ready": flag("ready", ready)})
 
     def withdraw(self, name: str) -> None:
         """Stops advertising a service."""
@@ -251,12 +251,6 @@ class _RunState:
     graph: SharedGraph
     mailboxes: dict[int, Mailbox[Any]] = field(default_factory=dict)
     """The mailbox of the latest presence that had a message, by its lease."""
-
-
-def _flag(name: str, value: bool) -> bool:
-    if not isinstance(value, bool):
-        raise wrong_type(name, "a bool", value)
-    return value
 
 
 def _cache_path(path: str | os.PathLike[str] | None) -> str | None:

@@ -11,7 +11,17 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Callable, Literal
 
 from . import _mesh
-from ._arguments import Seconds, as_list, data, milliseconds, non_negative, positive_milliseconds, text, timeout_ms
+from ._arguments import (
+    Seconds,
+    as_list,
+    data,
+    flag,
+    milliseconds,
+    non_negative,
+    positive_milliseconds,
+    text,
+    timeout_ms,
+)
 from ._consumer import Consumer
 from ._link import Fields, Handle, Link
 from ._locks import Lease, lease_id
@@ -42,7 +52,6 @@ if TYPE_CHECKING:
 
 # The maximum wait of one long poll. A node responds sooner if the attempt's deadline is shorter.
 POLL_MS = 5_000
-_MAX_PREFETCH = 1_000
 _REPLY_ADDRESS = re.compile("_reply/[0-9a-f]{32}")
 
 RecordKind = Literal["state", "node_states", "routes", "config"]
@@ -165,8 +174,7 @@ class Writes:
 
     def require(self, kind: RecordKind, key: str, *, revision: int) -> Writes:
         """Commits only if the value was last written at this `Entry.revision`; with 0, only if there is none."""
-        if revision is None:
-            raise wrong_type("revision", "an int", revision)
+        revision = non_negative("revision", revision)
         self._preconditions.append({"record": _record_id(kind, key), "mod_revision": revision})
         return self
 
@@ -259,9 +267,8 @@ class Mailbox(Sender[M], Stream[M, "Delivery[M]"]):
 
     def consumer(self, *, prefetch: int = 64) -> Consumer[M]:
         """A consumer for use in `with`. It claims up to `prefetch` messages (1 to 1,000) at a time, and hands them out singly."""
-        if not 1 <= non_negative("prefetch", prefetch) <= _MAX_PREFETCH:
-            raise invalid("prefetch", f"must be from 1 to {_MAX_PREFETCH}")
-        return Consumer(self._link, self, self._link.connection.consumer(self._receive_request(prefetch)))
+        request = self._receive_request(non_negative("prefetch", prefetch))
+        return Consumer(self._link, self, self._link.connection.consumer(request))
 
     @operation
     async def next(self, timeout: Seconds | None = None) -> Delivery[M] | None:
@@ -346,9 +353,7 @@ class Mailbox(Sender[M], Stream[M, "Delivery[M]"]):
 
         Messages that arrive during the purge are kept.
         """
-        if not isinstance(dead_letters_only, bool):
-            raise wrong_type("dead_letters_only", "a bool", dead_letters_only)
-        request: Fields = {"mailbox": self.name, "dead_letters_only": dead_letters_only}
+        request: Fields = {"mailbox": self.name, "dead_letters_only": flag("dead_letters_only", dead_letters_only)}
         total = 0
         while (response := await self._link.call("Mailbox/Purge", request))["count"]:
             total += response["count"]

@@ -147,8 +147,6 @@ class Messages(Handle[M]):
         """Stores a message, which replaces one with the same id, and returns the revision. Its envelope loses its `subject`."""
         if not isinstance(message, Message):
             raise wrong_type("message", "a Message", message)
-        if message.content is None:
-            raise wrong_type("content", "bytes", None)
         content = data("content", message.content)
         fields = {
             "id": message.id,

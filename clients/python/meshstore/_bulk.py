@@ -96,14 +96,10 @@ class BulkWriteResult:
 class _Step:
     """An encoded request, or a batch of consecutive inserts."""
 
-    kind: Literal["insert", "update", "delete"]
+    method: Literal["Insert", "Update", "DeleteDocuments"]
     index: int
     fields: Fields
     count: int = 1
-
-    @property
-    def method(self) -> str:
-        return {"insert": "Broker/Insert", "update": "Broker/Update", "delete": "Broker/DeleteDocuments"}[self.kind]
 
 
 async def bulk_write(
@@ -128,7 +124,7 @@ def _steps(model: type | None, requests: list[WriteRequest[Any]]) -> list[_Step]
     for index, request in enumerate(requests):
         with _naming_requests(index, 1):
             step = _step(model, index, request)
-        if steps and steps[-1].kind == step.kind == "insert" and steps[-1].count < _INSERTS_PER_CALL:
+        if steps and steps[-1].method == step.method == "Insert" and steps[-1].count < _INSERTS_PER_CALL:
             steps[-1].fields["documents_json"] += step.fields["documents_json"]
             steps[-1].count += 1
         else:
@@ -139,16 +135,16 @@ def _steps(model: type | None, requests: list[WriteRequest[Any]]) -> list[_Step]
 def _step(model: type | None, index: int, request: object) -> _Step:
     limit = 1 if isinstance(request, (UpdateOne, DeleteOne)) else 0
     if isinstance(request, InsertOne):
-        return _Step("insert", index, {"documents_json": [document_json(model, request.document)]})
+        return _Step("Insert", index, {"documents_json": [document_json(model, request.document)]})
     if isinstance(request, (UpdateOne, UpdateMany)):
         change = update_fields(request.filter, request.update, upsert=request.upsert)
-        return _Step("update", index, {**change, "limit": limit})
+        return _Step("Update", index, {**change, "limit": limit})
     if isinstance(request, (DeleteOne, DeleteMany)):
-        return _Step("delete", index, {"filter_json": filter_json(request.filter), "limit": limit})
+        return _Step("DeleteDocuments", index, {"filter_json": filter_json(request.filter), "limit": limit})
     if isinstance(request, ReplaceOne):
         replacement = document_json(model, request.replacement)
         fields = {"filter_json": filter_json(request.filter), "replacement_json": replacement}
-        return _Step("update", index, {**fields, "upsert": flag("upsert", request.upsert)})
+        return _Step("Update", index, {**fields, "upsert": flag("upsert", request.upsert)})
     kinds = "InsertOne, UpdateOne, UpdateMany, ReplaceOne, DeleteOne or DeleteMany"
     raise invalid("requests", f"each must be an {kinds} that is imported from meshstore", UnsupportedType)
 
@@ -190,9 +186,8 @@ class _Execution:
     async def _send(self, steps: list[_Step], *, commit: bool) -> None:
         if not steps:
             return
-        answers = await call_all(
-            self._link, [(step.method, {**self._target, **step.fields}) for step in steps], commit=commit
-        )
+        calls = [(f"Broker/{step.method}", {**self._target, **step.fields}) for step in steps]
+        answers = await call_all(self._link, calls, commit=commit)
         for step, response in zip(steps, answers.responses):
             self._count(step, response)
         if answers.failure is not None:
@@ -201,9 +196,9 @@ class _Execution:
                 raise answers.failure
 
     def _count(self, step: _Step, response: Fields) -> None:
-        if step.kind == "insert":
+        if step.method == "Insert":
             self._result.inserted_ids.update(enumerate((result["id"] for result in response["results"]), step.index))
-        elif step.kind == "delete":
+        elif step.method == "DeleteDocuments":
             self._result.deleted_count += response["deleted"]
         else:
             self._result.matched_count += response["matched"]
@@ -215,6 +210,4 @@ class _Execution:
         response = await self._link.call("Broker/Find", {**self._target, "filter_json": filter, "limit": 1})
         if not response["documents"]:
             return replacement
-        decoder: Decoder[Any] = Decoder(self._model)
-        decoder.use_types_of(response)
-        return decoder.write_back(response["documents"][0]["json"], replacement)
+        return Decoder(self._model, response["typed_fields"]).write_back(response["documents"][0]["json"], replacement)

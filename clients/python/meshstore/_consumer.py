@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from . import _native
 from ._arguments import FOREVER_MS, Seconds, timeout_ms
-from ._link import Link
+from ._link import Handle, Link
 from ._modes import M, Scope, Stream, operation
 from .errors import Closed, Error, invalid
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from ._mailbox import Delivery, Mailbox
 
 
-class Consumer(Scope[M, "Consumer[M]"], Stream[M, "Delivery[M]"]):
+class Consumer(Handle[M], Scope[M, "Consumer[M]"], Stream[M, "Delivery[M]"]):
     """Hands out the messages of a mailbox one at a time, and receives and acknowledges them in batches.
 
     Iteration ends when the consumer or the client is closed. Messages that have been buffered for 250 ms are released to other
@@ -22,8 +22,7 @@ class Consumer(Scope[M, "Consumer[M]"], Stream[M, "Delivery[M]"]):
     """
 
     def __init__(self, link: Link[M], mailbox: Mailbox[M], native: _native.Consumer) -> None:
-        self._link = link.pin()
-        self._mode = link.mode
+        super().__init__(link.pin())
         self._mailbox = mailbox
         self._native = native
         self._is_closed = False

@@ -251,7 +251,8 @@ class Collection(Handle[M], Generic[M, T]):
             request = {**target, "document_json": replacement, "upsert": upsert, "if_revision": if_revision}
             found = await self._link.call_if_found("Broker/GetDocument", read, kind="document")
             if found is not None:
-                request["document_json"] = self._decoder_of(found).write_back(found["document"]["json"], replacement)
+                decoder = Decoder(self._model, found["typed_fields"])
+                request["document_json"] = decoder.write_back(found["document"]["json"], replacement)
             if found is None or if_revision is not None or request["document_json"] == replacement:
                 return await self._link.write("Broker/Replace", request)
             # What is taken from the stored document must not undo a concurrent change of it.
@@ -362,12 +363,7 @@ class Collection(Handle[M], Generic[M, T]):
         return int((await self._call("DeleteDocuments", **request))["deleted"])
 
     def _document_of(self, response: Fields) -> T:
-        return self._decoder_of(response).document(response["document"])
-
-    def _decoder_of(self, response: Fields) -> Decoder[T]:
-        decoder = Decoder(self._model)
-        decoder.use_types_of(response)
-        return decoder
+        return Decoder(self._model, response["typed_fields"]).document(response["document"])
 
 
 class _DocumentWatch(Watch[M, T]):

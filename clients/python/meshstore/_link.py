@@ -86,12 +86,8 @@ class Link(Generic[M]):
             )
         return vars(self)
 
-    def prepare(self, method: str, request: Fields) -> _native.Pending[Fields]:
-        """Builds a call without starting it."""
-        return self.connection.call(method, request, **self.trace_headers())
-
     def call(self, method: str, request: Fields) -> Awaitable[Fields]:
-        return self.mode.wait(self.prepare(method, request))
+        return self.mode.wait(self.connection.call(method, request, **self.trace_headers()))
 
     async def call_if_found(self, method: str, request: Fields, *, kind: str | None = None) -> Fields | None:
         """Like `call`, but returns None if the item does not exist. With `kind`, a `NotFound` of any other kind is raised."""

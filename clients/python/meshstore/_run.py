@@ -32,6 +32,8 @@ if TYPE_CHECKING:
     from ._mailbox import Delivery, Mailbox
 
 T = TypeVar("T")
+_Handler = Callable[["Delivery[Any]"], object]
+_ReadJob = Callable[[_native.Job], "Delivery[Any]"]
 
 _log = logging.getLogger("meshstore")
 
@@ -231,11 +233,9 @@ class MailboxRunner(Runner[M]):
 class _Threads:
     """Runs a blocking handler. The threads are daemons, so that a handler that hangs does not keep the process from exiting."""
 
-    def __init__(
-        self, read: Callable[[_native.Job], Delivery[M]], handler: Callable[[Delivery[M]], object], limit: int
-    ) -> None:
-        self._read: Callable[[_native.Job], Delivery[Any]] = read
-        self._handler: Callable[[Delivery[Any]], object] = handler
+    def __init__(self, read: _ReadJob, handler: _Handler, limit: int) -> None:
+        self._read = read
+        self._handler = handler
         self._limit = limit
         self._context = contextvars.copy_context()
         self._jobs: queue.Queue[_native.Job | None] = queue.Queue()
@@ -280,9 +280,9 @@ class _Threads:
 class _Tasks:
     """Runs an async handler."""
 
-    def __init__(self, read: Callable[[_native.Job], Delivery[M]], handler: Callable[[Delivery[M]], object]) -> None:
-        self._read: Callable[[_native.Job], Delivery[Any]] = read
-        self._handler: Callable[[Delivery[Any]], object] = handler
+    def __init__(self, read: _ReadJob, handler: _Handler) -> None:
+        self._read = read
+        self._handler = handler
         self._context = contextvars.copy_context()
         self._by_job: dict[int, asyncio.Task[None]] = {}
 
@@ -330,7 +330,7 @@ class _Attempt:
         """Whether the handler is to be called: at first, and after a conflict."""
         return self._is_due and not self._job.is_cancelled()
 
-    def read(self, read: Callable[[_native.Job], Delivery[Any]]) -> Delivery[Any]:
+    def read(self, read: _ReadJob) -> Delivery[Any]:
         self._delivery = self._delivery or read(self._job)
         self._delivery._has_conflict = False
         return self._delivery

@@ -9,7 +9,7 @@ import re
 import sys
 import types
 import typing
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from datetime import date, datetime
 from decimal import Decimal
@@ -32,9 +32,9 @@ _UNIONS = (Union, getattr(types, "UnionType", Union))
 class Decoder(Generic[T]):
     """Reads the documents or values in the responses to one request."""
 
-    def __init__(self, model: type[T] | None) -> None:
+    def __init__(self, model: type[T] | None, typed_fields: Sequence[Fields] = ()) -> None:
         self._model = model
-        self._typed_fields: list[Fields] = []
+        self._typed_fields = typed_fields
 
     def use_types_of(self, response: Fields) -> None:
         self._typed_fields = response["typed_fields"]

@@ -12,7 +12,7 @@ from typing import Any, Callable, Generic, Literal, TypeVar
 
 from . import _native
 from ._arguments import Seconds, timeout_ms
-from ._link import Fields, Link
+from ._link import Fields, Handle, Link
 from ._modes import Asyncio, Blocking, M, Scope, Stream, operation
 from .errors import Closed, invalid
 
@@ -45,7 +45,7 @@ def watch_keys(key: str | None, prefix: str | None) -> Fields:
     return {"key": key, "prefix": prefix}
 
 
-class Watch(Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
+class Watch(Handle[M], Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
     """A change stream. It delivers each change once and in order, even when nodes fail.
 
     A blocking watch has started when it is returned. In asyncio it starts with `await`, `async with` or `async for`.
@@ -56,8 +56,7 @@ class Watch(Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
     ) -> None:
         if current and after is not None:
             raise invalid("after", "cannot be combined with current")
-        self._link = link
-        self._mode = link.mode
+        super().__init__(link)
         self._read = read
         self._request = {**target, "after_revision": after, "current": current or None}
         self._stream: _native.Watch | None = None

@@ -69,7 +69,7 @@ class Connecting:
 
     def __init__(self, target: _connecting.Target, service: str, lazy: bool = False) -> None:
         self._target = target
-        self._settings = target.settings()
+        target.settings()  # Reads the credentials now, so that `connect` raises their errors.
         self._service = service
         self._lazy = lazy
 
@@ -77,17 +77,13 @@ class Connecting:
         return self.__aenter__().__await__()
 
     async def __aenter__(self) -> Client:
+        settings = self._target.settings()
         if self._lazy:
-            connection = _native.Connection.lazy(self._settings)
+            connection = _native.Connection.lazy(settings)
         else:
-            connection = await Asyncio.wait(_native.Connection.open(self._settings))
-        connector = Connector(self._target, connection)
-        self._client = _generic.Client(Link(Asyncio(), connector, self._service))
+            connection = await Asyncio.wait(_native.Connection.open(settings))
+        self._client = _generic.Client(Link(Asyncio(), Connector(self._target, connection), self._service))
         return self._client
-
-    def __reduce__(self) -> tuple[object, ...]:
-        # Omit the settings, which hold the secrets.
-        return Connecting, (self._target, self._service, self._lazy)
 
     async def __aexit__(self, *_: object) -> None:
         await self._client.close()

@@ -115,7 +115,7 @@ async def bulk_write(
             return await _Execution(attempt.begin(), target, model).run(steps, commit=True)
 
         return await transact(link, run, timeout)
-    with link.writes.indivisible():
+    with link.writes.tracking(indivisible=True):
         return await _Execution(link, target, model).run(steps, commit=False)
 
 

@@ -34,35 +34,27 @@ class WriteTracker:
     def __init__(self) -> None:
         self._failure: BaseException | None = None
         self._partial_write: BaseException | None = None
-        self._in_flight: set[object] = set()
-        self._indivisible_in_flight: set[object] = set()
+        self._in_flight: dict[object, bool] = {}
+        """Whether each write in flight is indivisible."""
 
     @contextmanager
-    def tracking(self) -> Iterator[None]:
-        """Tracks one write while it is in flight, and records its failure."""
+    def tracking(self, *, indivisible: bool = False) -> Iterator[None]:
+        """Tracks one write while it is in flight, and records its failure.
+
+        An `indivisible` write makes several calls. If it fails, its earlier calls cannot be undone, so nothing may be committed.
+        """
         write = object()
-        self._in_flight.add(write)
+        self._in_flight[write] = indivisible
         try:
             yield
         except BaseException as error:
-            if self._failure is None and not isinstance(error, _UNMET_CONDITIONS):
+            if indivisible:
+                self._partial_write = error
+            elif self._failure is None and not isinstance(error, _UNMET_CONDITIONS):
                 self._failure = error
             raise
         finally:
-            self._in_flight.remove(write)
-
-    @contextmanager
-    def indivisible(self) -> Iterator[None]:
-        """Tracks a multi-call write. If it fails, its earlier calls cannot be undone, so nothing may be committed."""
-        write = object()
-        self._indivisible_in_flight.add(write)
-        try:
-            yield
-        except BaseException as error:
-            self._partial_write = error
-            raise
-        finally:
-            self._indivisible_in_flight.remove(write)
+            del self._in_flight[write]
 
     def check(self, *, despite_failures: bool) -> None:
         """Raises an exception if a write has failed or is still in flight. An unmet condition is not a failure."""
@@ -72,7 +64,7 @@ class WriteTracker:
         if failure is not None:
             reason = str(failure) or type(failure).__name__
             raise _not_committed(f"one of its writes has failed: {reason}") from failure
-        if self._indivisible_in_flight or (self._in_flight and not despite_failures):
+        if any(self._in_flight.values()) or (self._in_flight and not despite_failures):
             raise _not_committed("one of its writes is still under way; wait for each inside the transaction")
 
 

@@ -82,6 +82,12 @@ def text(name: str, value: str) -> str:
     return value
 
 
+def non_empty(name: str, value: str) -> str:
+    if not text(name, value):
+        raise invalid(name, "must not be empty")
+    return value
+
+
 def data(name: str, value: object) -> bytes:
     """Bytes, or a str in UTF-8."""
     if isinstance(value, (bytes, bytearray, memoryview)):

@@ -246,10 +246,9 @@ class Collection(Handle[M], Generic[M, T]):
         """
         target = {**self._target, "id": id_text(id)}
         replacement = document_json(self._model, document)
-        read = {**target, "read": {"linearizable": True}}
         for _ in range(_REPLACE_ATTEMPTS):
             request = {**target, "document_json": replacement, "upsert": upsert, "if_revision": if_revision}
-            found = await self._link.call_if_found("Broker/GetDocument", read, kind="document")
+            found = await self._get(id, read={"linearizable": True})
             if found is not None:
                 decoder = Decoder(self._model, found["typed_fields"])
                 request["document_json"] = decoder.write_back(found["document"]["json"], replacement)
@@ -346,8 +345,8 @@ class Collection(Handle[M], Generic[M, T]):
                 return
             await self._mode.sleep(_INDEX_POLL_S)
 
-    async def _get(self, id: Id) -> Fields | None:
-        request = {**self._target, "id": id_text(id)}
+    async def _get(self, id: Id, read: Fields | None = None) -> Fields | None:
+        request = {**self._target, "id": id_text(id), "read": read}
         return await self._link.call_if_found("Broker/GetDocument", request, kind="document")
 
     async def _in_batches(self, filter: str, update: str | None) -> tuple[int, int]:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Union
 
-from ._arguments import Seconds, data, milliseconds, positive_milliseconds, text
+from ._arguments import Seconds, data, milliseconds, non_empty, positive_milliseconds, text
 from ._link import Fields
 from ._results import datetime_from_ms
 from .errors import invalid, wrong_type
@@ -152,21 +152,17 @@ def mail_fields(sender: str, mail: Mail) -> Fields:
                     raise invalid("destination", "must be the name of a node")
                 fields["message"]["to"] = sender
                 fields["envelope"]["destination"] = receiver.get("to")
-        elif text("subject", mail.subject):
-            fields["envelope"]["subject"] = mail.subject
         else:
-            raise invalid("subject", "must not be empty")
+            fields["envelope"]["subject"] = non_empty("subject", mail.subject)
     fields["delay_ms"] = milliseconds("delay", mail.delay)
     return {name: value for name, value in fields.items() if value}
 
 
 def receiver_fields(receiver: str | Service) -> Fields:
     """Either the field `to` or the field `service`."""
-    if not isinstance(receiver, Service):
-        return {"to": text("receiver", receiver)}
-    if not text("service", receiver.name):
-        raise invalid("service", "must not be empty")
-    return {"service": receiver.name}
+    if isinstance(receiver, Service):
+        return {"service": non_empty("service", receiver.name)}
+    return {"to": text("receiver", receiver)}
 
 
 def sent_of(receipts: list[Fields], revision: int) -> list[Sent]:

@@ -17,6 +17,7 @@ from ._arguments import (
     data,
     flag,
     milliseconds,
+    non_empty,
     non_negative,
     positive_milliseconds,
     text,
@@ -214,9 +215,7 @@ class Mailbox(Sender[M], Stream[M, "Delivery[M]"]):
         """With `mesh`, receiver names are resolved within that mesh."""
         super().__init__(link)
         # In a request an empty name would stand for all mailboxes.
-        if not text("name", name):
-            raise invalid("name", "must not be empty")
-        self.name = name
+        self.name = non_empty("name", name)
         self._claim_ms = positive_milliseconds("claim_time", claim_time)
         self._lease = lease_id(lease)
         self._mesh = mesh

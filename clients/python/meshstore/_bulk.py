@@ -10,7 +10,7 @@ from typing import Any, Generic, Literal, TypeVar, Union
 from ._arguments import Seconds, as_list, flag
 from ._link import Fields, Link
 from ._requests import Filter, document_json, filter_json, update_fields
-from ._transactions import Attempt, call_all, transact
+from ._transactions import Attempt, transact
 from ._typed import Decoder
 from .errors import Error, UnsupportedType, invalid
 
@@ -187,13 +187,13 @@ class _Execution:
         if not steps:
             return
         calls = [(f"Broker/{step.method}", {**self._target, **step.fields}) for step in steps]
-        answers = await call_all(self._link, calls, commit=commit)
-        for step, response in zip(steps, answers.responses):
+        responses, failure, _ = await self._link.call_all(calls, commit=commit)
+        for step, response in zip(steps, responses):
             self._count(step, response)
-        if answers.failure is not None:
-            failed = steps[len(answers.responses)]
+        if failure is not None:
+            failed = steps[len(responses)]
             with _naming_requests(failed.index, failed.count):
-                raise answers.failure
+                raise failure
 
     def _count(self, step: _Step, response: Fields) -> None:
         if step.method == "Insert":

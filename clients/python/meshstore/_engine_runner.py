@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic
 
 from . import _json, _native
-from ._arguments import Seconds, as_list, flag, positive_milliseconds, text
+from ._arguments import Seconds, as_list, flag, non_empty, positive_milliseconds, text
 from ._engine import Engine, LinkReport, link_fields
 from ._link import Link
 from ._locks import LeaseScope
@@ -258,7 +258,5 @@ def _cache_path(path: str | os.PathLike[str] | None) -> str | None:
         return None
     if not isinstance(path, (str, os.PathLike)):
         raise wrong_type("cache", "a path", path)
-    if not os.fspath(path):
-        raise invalid("cache", "must not be empty")
     # The program may change its working directory.
-    return os.path.abspath(path)
+    return os.path.abspath(non_empty("cache", os.fspath(path)))

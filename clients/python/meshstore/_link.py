@@ -11,7 +11,7 @@ from . import _native
 from ._connector import Connector, Resources
 from ._modes import M, ModeAware
 from ._writes import WriteTracker
-from .errors import Closed, NotFound, UnsupportedType
+from .errors import Closed, Error, NotFound, UnsupportedType
 
 Fields = dict[str, Any]
 """A protobuf message as a dict, keyed by field name."""
@@ -102,6 +102,17 @@ class Link(Generic[M]):
         """Makes a write, and returns its revision."""
         revision: int = (await self.call(method, request))["revision"]
         return revision
+
+    def call_all(
+        self, calls: list[tuple[str, Fields]], *, commit: bool
+    ) -> Awaitable[tuple[list[Fields], Error | None, int]]:
+        """Makes writes in the transaction, in as few round trips as possible, up to the first that fails.
+
+        Returns the responses of those before it, its error, and the revision of the commit, if there was one.
+        """
+        assert self.transaction is not None
+        self.connection  # noqa: B018 (raises if the client is closed)
+        return self.mode.wait(self.transaction.call_all(calls, commit, **self.trace_headers()))
 
 
 class Handle(ModeAware[M]):

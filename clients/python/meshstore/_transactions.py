@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import random
 import time
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Callable, Generic, Literal, TypeVar
 
 from ._arguments import Seconds, milliseconds, positive_milliseconds
@@ -20,24 +19,6 @@ T = TypeVar("T")
 Isolation = Literal["serializable", "read_committed"]
 
 _MAX_TIMEOUT_MS = 300_000
-
-
-@dataclass
-class Answers:
-    """The outcome of several writes."""
-
-    responses: list[Fields]
-    failure: Error | None
-    """The error of the write after those that have responses."""
-    revision: int
-    """The revision of the commit, if there was one."""
-
-
-async def call_all(link: Link[M], calls: Sequence[tuple[str, Fields]], *, commit: bool) -> Answers:
-    """Makes writes in the link's transaction, in as few round trips as possible, up to the first that fails."""
-    assert link.transaction is not None
-    link.connection  # noqa: B018 (raises if the client is closed)
-    return Answers(*await link.mode.wait(link.transaction.call_all(calls, commit, **link.trace_headers())))
 
 
 class Attempt(Generic[M]):
@@ -69,7 +50,8 @@ class Attempt(Generic[M]):
     async def commit(self) -> int:
         """Returns the revision that contains the writes. If it raises, call `roll_back`: the commit may not have been sent."""
         self._writes.check(despite_failures=self._despite_failures)
-        return (await call_all(self._link, [], commit=True)).revision
+        _, _, revision = await self._link.call_all([], commit=True)
+        return revision
 
     async def roll_back(self) -> None:
         # Do not mask the exception that is propagating; the timeout ends the transaction anyway.

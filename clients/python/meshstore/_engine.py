@@ -58,7 +58,8 @@ class Engine(FencedLease[M], Sender[M], Stream[M, Delivery[M]]):
         """The name of the node in its mesh."""
         self.address = guard.address()
         """The name of its mailbox, node state and grants: the node's name, or `MESH/NAME` if another mesh had it first."""
-        self.mailbox = Mailbox(self.client._link, self.address, claim_time=claim_time, lease=self.id, mesh=mesh)
+        fenced = self.client._link
+        self.mailbox: Mailbox[M] = Mailbox(fenced, self.address, claim_time=claim_time, lease=self.id, mesh=mesh)
         """The mailbox, for batches, dead letters and settings. Receiver names are resolved within this mesh."""
         self._graph = SharedGraph(name, partial(self._link.native.follow_graph, name, self.address))
 

@@ -14,7 +14,7 @@ from ._documents import Collection
 from ._engine_runner import EngineOptions, EngineRunner
 from ._link import Fields, Handle, Link
 from ._locks import Lease, LeaseRequest, Lock
-from ._mail import Publication, Sent, mail_fields, sent_of
+from ._mail import Mail, Outgoing, Publication, Routed, Sent, mail_fields, sent_of
 from ._mailbox import Mailbox, Mailboxes
 from ._mesh import ListedRecords, Messages, Records
 from ._modes import Asyncio, Blocking, M, Scope, operation
@@ -115,10 +115,22 @@ class Transaction(BaseTransaction[M]):
     """
 
     @write_operation
+    async def send(self, sender: str, receiver: str, content: bytes | str, **options: Unpack[MailOptions]) -> Sent:
+        """Sends a message with the commit; see `Mailbox.send`."""
+        return await self._send(sender, Outgoing(receiver, content, **options))
+
+    @write_operation
+    async def route(self, sender: str, destination: str, content: bytes | str, **options: Unpack[MailOptions]) -> Sent:
+        """Sends a message from a node of a mesh with the commit; see `Mailbox.route`."""
+        return await self._send(sender, Routed(destination, content, **options))
+
+    @write_operation
     async def publish(self, sender: str, subject: str, content: bytes | str, **options: Unpack[MailOptions]) -> Sent:
         """Publishes a message with the commit; see `Mailbox.publish`."""
-        mail = mail_fields(text("sender", sender), Publication(subject, content, **options))
-        response = await self._link.call("Mailbox/Commit", {"mail": [mail]})
+        return await self._send(sender, Publication(subject, content, **options))
+
+    async def _send(self, sender: str, mail: Mail) -> Sent:
+        response = await self._link.call("Mailbox/Commit", {"mail": [mail_fields(text("sender", sender), mail)]})
         return sent_of(response["receipts"], response["revision"])[0]
 
 

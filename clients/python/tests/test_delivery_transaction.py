@@ -90,3 +90,20 @@ def test_a_runner_routes_to_a_service_with_the_options_of_send(db, name, line): 
         ("billing", 2, "1"),
         (None, 2, "1"),
     ]
+
+
+def test_a_transaction_without_a_delivery_sends_and_routes_with_its_commit(db, name, line):  # noqa: F811
+    def order(tx):
+        tx.state.put(name, "ordered")
+        tx.send("shop", name, "sent")
+        tx.route(line[0], line[1], "routed")
+
+    with contextlib.suppress(ZeroDivisionError), db.transaction() as tx:
+        order(tx)
+        raise ZeroDivisionError
+    assert [db.mailbox(each).status().depth for each in (name, line[0])] == [0, 0]
+    db.transact(order)
+    arrived = []
+    with running(db.engine(name, line[0]), print), running(db.engine(name, line[1]), arrived.append):
+        until(lambda: arrived)
+    assert [arrived[0].message.content, db.mailbox(name).next().message.content] == [b"routed", b"sent"]

@@ -59,18 +59,26 @@ def test_a_transaction_with_a_failed_write_commits_the_rest_only_on_demand(db, v
     assert values.has("debit")
 
 
-async def test_a_transaction_that_times_out_during_its_only_batch_is_not_reported_as_committed(adb, values):
+async def test_a_transaction_that_times_out_in_its_only_batch_is_not_reported_as_committed(node, adb, name, values):
     committed = []
 
     async def write(writer):
-        for turn in range(40):
+        for turn in range(60):
             keys = [f"{writer}/{turn}/{number}" for number in range(100)]
             with contextlib.suppress(meshstore.TransactionAborted):
                 async with adb.transaction(timeout=0.001) as tx:
                     await tx.namespace(values.name).put_many(dict.fromkeys(keys, 1))
                 committed.append(keys[0])
 
-    await asyncio.gather(*map(write, range(8)))
+    async def sweep(other):
+        # The beginning of a transaction ends those that have expired.
+        while not writing.done():
+            async with other.transaction() as tx:
+                await tx.state.put(name, "")
+
+    writing = asyncio.gather(*map(write, range(8)))
+    async with meshstore.aio.connect(node.url) as other:
+        await asyncio.gather(writing, *map(sweep, [other] * 8))
     assert [key for key in committed if not values.has(key)] == []
 
 

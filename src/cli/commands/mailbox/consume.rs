@@ -3,14 +3,13 @@
 use std::{thread, time::Duration};
 
 use clap::Args;
-use meshstore_api::limits;
 use meshstore_api::{
-    Error,
+    Error, limits,
     model::{kind, millis},
 };
 use meshstore_client::{
     Delivery, Message,
-    mailbox::{self, Claim, Mail, MailTransaction},
+    mailbox::{self, Claim, Envelope, Mail, MailTransaction},
 };
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
@@ -185,11 +184,18 @@ impl Ack {
         if let Some(reply) = reply {
             let [claim] = claims.as_slice() else { return Err(Failure::usage("--reply takes exactly one claim")) };
             let content = input::bytes_up_to(&reply, limits::VALUE_BYTES)?;
-            let envelope = client.outside().messages().get(&claim.id).await?.value.envelope;
-            if envelope.reply_to.is_empty() {
-                return Err(Failure::usage("the message has no reply_to, so its sender expects no reply"));
+            let envelope = match client.outside().messages().get(&claim.id).await {
+                Ok(stored) => Some(stored.value.envelope),
+                // The acknowledgement must still be sent: only its refusal keeps a transaction from being committed.
+                Err(Error::NotFound { .. }) => None,
+                Err(error) => return Err(error.into()),
+            };
+            if let Some(Envelope { reply_to, correlation_id, .. }) = envelope {
+                if reply_to.is_empty() {
+                    return Err(Failure::usage("the message has no reply_to, so its sender expects no reply"));
+                }
+                mail.push(Mail::new(&mailbox, reply_to, content).with_correlation_id(correlation_id));
             }
-            mail.push(Mail::new(&mailbox, envelope.reply_to, content).with_correlation_id(envelope.correlation_id));
         }
         let committed = client.mailbox(mailbox).commit_mail(MailTransaction { claims, ..mail.into() }).await?;
         print_settled(session, "acknowledged", committed.revision)

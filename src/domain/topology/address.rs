@@ -40,23 +40,6 @@ pub trait Mailboxes {
     fn has_anything(&self, mailbox: &str) -> Result<bool>;
 }
 
-/// For a change that no mailbox can prevent.
-pub(super) struct NoMailboxes;
-
-impl Mailboxes for NoMailboxes {
-    fn has_mail_until(&self, _: &str, _: u64) -> Result<bool> {
-        Ok(false)
-    }
-
-    fn is_in_use(&self, _: &str, _: &str) -> Result<bool> {
-        Ok(false)
-    }
-
-    fn has_anything(&self, _: &str) -> Result<bool> {
-        Ok(false)
-    }
-}
-
 /// The texts under which the indexes list a node or a mesh.
 #[derive(Clone, Default)]
 pub(super) struct Names {
@@ -184,28 +167,26 @@ impl NameSpace<'_> {
     }
 
     /// The mailboxes that can prevent the change, or decide an address.
-    fn mailboxes(&self) -> &dyn Mailboxes {
-        if self.restores { &NoMailboxes } else { self.draft.mailboxes }
+    fn mailboxes(&self) -> Option<&dyn Mailboxes> {
+        self.draft.mailboxes.filter(|_| !self.restores)
     }
 
     /// Whether a mailbox has no user outside of a mesh, and is not kept for a removed node.
-    fn is_unused(&self, mailboxes: &dyn Mailboxes, mailbox: &str, mesh: &Mesh) -> Result<bool> {
+    fn is_unused(&self, mailboxes: Option<&dyn Mailboxes>, mailbox: &str, mesh: &Mesh) -> Result<bool> {
         let view = self.draft.view;
         if let Some(tombstone) = Tombstone::at(view, mailbox)?
-            && (owners::mesh(view, tombstone.mesh_id())?.is_some() || mailboxes.has_anything(mailbox)?)
+            && (owners::mesh(view, tombstone.mesh_id())?.is_some()
+                || mailboxes.map_or(Ok(false), |mailboxes| mailboxes.has_anything(mailbox))?)
         {
             return Ok(false);
         }
-        Ok(!mailboxes.is_in_use(mailbox, &mesh.id)?)
+        Ok(!mailboxes.map_or(Ok(false), |mailboxes| mailboxes.is_in_use(mailbox, &mesh.id))?)
     }
 
     /// Checks that `MESH/NAME` can lead to a node with this address, and leaves no mail behind. Errors: `Refused`.
     fn check_qualified(&self, node: &Node, mesh: &Mesh, address: &str) -> Result<()> {
-        if self.restores {
-            return Ok(());
-        }
-        let Draft { view, mailboxes, .. } = *self.draft;
-        let text = qualified_address(&mesh.name, &node.name);
+        let Some(mailboxes) = self.mailboxes() else { return Ok(()) };
+        let (view, text) = (self.draft.view, qualified_address(&mesh.name, &node.name));
         let problem = match owners::at(view, &text)? {
             Some(other) if other.mesh_id != mesh.id => "the address of a node in another mesh; choose another name",
             None if Tombstone::at(view, &text)?.is_none()
@@ -221,7 +202,7 @@ impl NameSpace<'_> {
 
     /// Adds the guard that nothing arrives in an empty mailbox, from a sender to whom its name is still that of a plain one.
     fn guard_empty(&self, mailbox: &str, write: &mut Write) -> Result<()> {
-        if !self.restores && self.draft.view.queue_lengths(mailbox.as_bytes())?.total() == 0 {
+        if self.mailboxes().is_some() && self.draft.view.queue_lengths(mailbox.as_bytes())?.total() == 0 {
             write.guards.push(Compare::QueueLength { queue: mailbox.to_owned().into(), at_most: 0 });
         }
         Ok(())
@@ -250,7 +231,7 @@ impl NameSpace<'_> {
         {
             return Ok(None);
         }
-        if self.mailboxes().has_mail_until(&node.name, u64::MAX)? {
+        if self.mailboxes().map_or(Ok(false), |mailboxes| mailboxes.has_mail_until(&node.name, u64::MAX))? {
             return Err(Error::Refused(format!(
                 "mail already waits under the name {:?}, and would not reach the node; first receive it, or run \
                  `meshstore mailbox purge {}`",
@@ -304,7 +285,7 @@ impl NameSpace<'_> {
         if let Some((address, until)) = self.predecessor(node, &mesh)?
             && self.take(&address)?
         {
-            if self.mailboxes().has_mail_until(&address, until)? {
+            if self.mailboxes().map_or(Ok(false), |mailboxes| mailboxes.has_mail_until(&address, until))? {
                 return Err(Error::Refused(format!(
                     "a new node {:?} would take over the mail of a removed node with that name; keep the old node, restore it with \
                      `meshstore mesh rollback`, or first receive its mail or run `meshstore mailbox purge {}`",

@@ -26,7 +26,7 @@ use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    address::{self, Assignment, Mailboxes, Names, NoMailboxes},
+    address::{self, Assignment, Mailboxes, Names},
     history,
     holds::Footprint,
     item, read, tombstone,
@@ -159,7 +159,7 @@ pub struct Draft<'v> {
     /// The revisions of the pending changes that this one ends, if it is a rollback.
     rolled_back: BTreeSet<u64>,
     /// `None` if the change only undoes a pending one, or reads.
-    pub(super) mailboxes: &'v dyn Mailboxes,
+    pub(super) mailboxes: Option<&'v dyn Mailboxes>,
 }
 
 /// An item's name together with the scope in which it must be unique.
@@ -197,14 +197,14 @@ impl<'v> Draft<'v> {
             overlay: BTreeMap::new(),
             names: BTreeMap::new(),
             rolled_back: BTreeSet::new(),
-            mailboxes: &NoMailboxes,
+            mailboxes: None,
         })
     }
 
     /// Keeps the nodes that the change creates or renames away from the mailboxes that are in use.
     #[must_use]
     pub fn respecting(self, mailboxes: &'v dyn Mailboxes) -> Self {
-        Self { mailboxes, ..self }
+        Self { mailboxes: Some(mailboxes), ..self }
     }
 
     /// The ids of the meshes that have a pending change.

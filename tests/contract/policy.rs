@@ -211,8 +211,9 @@ async fn every_rpc_is_refused_without_permission() {
                 continue;
             }
             // These calls need a permission for each item in the request, so an empty request needs none.
-            let asks_nothing =
-                ["Mesh/Transact", "Storage/Commit", "Watch/Watch"].iter().any(|rest| path.ends_with(rest));
+            let asks_nothing = ["Mesh/Transact", "Storage/Commit", "Transactions/Batch", "Watch/Watch"]
+                .iter()
+                .any(|rest| path.ends_with(rest));
             if has >= needed || asks_nothing {
                 assert_ne!(code, Code::PermissionDenied, "{path} by {name}");
             } else if ["/ListCollections", "/ShowQueries", "/ListSizes"].iter().any(|shown| path.ends_with(shown))

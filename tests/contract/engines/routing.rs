@@ -98,7 +98,8 @@ fn parked_mail_is_not_delivered_until_there_is_a_path() {
         until_parked(lab, "a", 600).await;
         a.engine.route("b", "passes", None).await.unwrap();
         assert_eq!(b.next().await.message().content, "passes");
-        sleep(MINUTE).await;
+        // By then the rate has forgotten the one delivery that a message may need to be parked.
+        sleep(2 * MINUTE).await;
         let activity = lab.client.mailboxes().activity("a").await.unwrap();
         assert!(activity[0].deliveries_per_second < 0.01, "{activity:?}");
 

@@ -87,11 +87,11 @@ async fn a_log_read_includes_the_writes_of_the_transaction(client: &Client) {
     assert_eq!(open.delete_entries(&group, 2..=3).await.unwrap(), 4);
     assert_eq!(open.list_entries(&group, ALL).await.unwrap(), [entry(1, 1), entry(1, 9)]);
     assert_eq!(open.delete_entries(&group, 2..=3).await.unwrap(), 0);
-    let refused = open.append_entry(&group, 1, 3, "1").await;
-    assert!(matches!(&refused, Err(Error::Refused(reason)) if reason.contains("in another")), "{refused:?}");
+    open.append_entry(&group, 1, 3, "[3]").await.unwrap();
     assert_eq!(positions(client, &group).await, [(1, 1), (2, 1), (2, 2), (3, 1)]);
     open.commit().await.unwrap();
-    assert_eq!(positions(client, &group).await, [(1, 1), (9, 1)]);
+    assert_eq!(positions(client, &group).await, [(1, 1), (3, 1), (9, 1)]);
+    assert_eq!(client.begin().get_entry(&group, 3, None).await.unwrap().unwrap().entry_json, "[3]");
 }
 
 /// An entry that others append within a range that the transaction has listed is a conflict; elsewhere it is not.

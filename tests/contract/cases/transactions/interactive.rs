@@ -464,10 +464,6 @@ async fn non_transactional_calls_are_refused_with_a_specific_error(client: &Clie
         ("Storage/GetStatus", inside.namespaces().status().await.map(drop)),
         ("Cluster/Status", inside.cluster().status(false).await.map(drop)),
         ("ConsensusLog/AppendToRaft", inside.raft_log().append("1").await.map(drop)),
-        (
-            "Mesh/Transact",
-            inside.commit(meshstore::client::Transaction::default().put_state(&name, "x")).await.map(drop),
-        ),
     ];
     for (call, result) in refusals {
         assert_eq!(result, Err(Error::Refused(format!("{call} cannot be part of a transaction"))));

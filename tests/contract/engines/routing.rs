@@ -98,10 +98,11 @@ fn parked_mail_is_not_delivered_until_there_is_a_path() {
         until_parked(lab, "a", 600).await;
         a.engine.route("b", "passes", None).await.unwrap();
         assert_eq!(b.next().await.message().content, "passes");
-        // By then the rate has forgotten the one delivery that a message may need to be parked.
-        sleep(2 * MINUTE).await;
-        let activity = lab.client.mailboxes().activity("a").await.unwrap();
-        assert!(activity[0].deliveries_per_second < 0.01, "{activity:?}");
+        let rate = async || lab.client.mailboxes().activity("a").await.unwrap()[0].deliveries_per_second;
+        let before = rate().await;
+        sleep(MINUTE).await;
+        // Without a delivery, the rate falls by a factor of e in 10 s.
+        assert!(rate().await <= before / 6f64.exp() * 1.000_001);
 
         drop(a);
         let [_a, mut c] = lab.start_all(["a", "c"]).await;

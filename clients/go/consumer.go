@@ -244,32 +244,43 @@ type demand struct {
 	// messages is how many it can handle at once. More may be prefetched.
 	messages int
 	wait     time.Duration
+	// isBusy is whether any message is being handled.
+	isBusy bool
 	// diverts selects messages that are not buffered, and whose claims the caller gets instead. It may be nil.
 	diverts func(*Delivery) bool
 }
 
+// supply is what fill has got, apart from the buffered messages.
+type supply struct {
+	diverted []*pb.Claim
+	// isExclusive is whether the next message must be handled with no other.
+	isExclusive bool
+}
+
 // fill makes one call for the next batch, unless a message is prefetched. The caller holds receiving.
-func (c *Consumer) fill(ctx context.Context, wanted demand) (diverted []*pb.Claim, _ error) {
+func (c *Consumer) fill(ctx context.Context, wanted demand) (got supply, _ error) {
 	c.mu.Lock()
 	if c.hasBuffered() {
 		c.mu.Unlock()
-		return nil, nil
+		return got, nil
 	}
 	c.endBatch()
 	limit := clamp(c.window, wanted.messages, maxBatch)
 	c.mu.Unlock()
 
-	claimed, err := c.consume(ctx, limit, wanted.wait)
+	response, err := c.consume(ctx, limit, wanted)
+	claimed := response.GetDeliveries()
+	got.isExclusive = response.GetExclusive()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(claimed) == 0 {
 		c.scheduleFlush()
-		return nil, err
+		return got, err
 	}
 	begun := &batch{size: len(claimed), isFull: len(claimed) == limit, arrived: time.Now()}
 	for _, delivery := range convertAll(claimed, c.mailbox.newDelivery) {
 		if wanted.diverts != nil && wanted.diverts(delivery) {
-			diverted = append(diverted, delivery.claim())
+			got.diverted = append(got.diverted, delivery.claim())
 			begun.finished.Add(1)
 		} else {
 			begun.buffer = append(begun.buffer, delivery)
@@ -284,12 +295,12 @@ func (c *Consumer) fill(ctx context.Context, wanted demand) (diverted []*pb.Clai
 		}
 	})
 	c.batch = begun
-	return diverted, nil
+	return got, nil
 }
 
 // consume sends the deferred acknowledgements, and waits for up to limit messages.
-func (c *Consumer) consume(ctx context.Context, limit int, wait time.Duration) ([]*pb.Delivery, error) {
-	m := c.mailbox
+func (c *Consumer) consume(ctx context.Context, limit int, wanted demand) (*pb.ConsumeResponse, error) {
+	m, wait := c.mailbox, wanted.wait
 	claim, err := toMillis("claim", m.claim)
 	if err != nil {
 		return nil, err
@@ -297,7 +308,7 @@ func (c *Consumer) consume(ctx context.Context, limit int, wait time.Duration) (
 	c.mu.Lock()
 	request := &pb.ConsumeRequest{
 		Mailbox: m.name, Acknowledge: c.acknowledged.take(), MaxMessages: uint32(limit), WaitMs: uint64(wait.Milliseconds()),
-		ClaimMs: claim, Lease: m.lease, RequestId: randomID(), Prefetch: true,
+		ClaimMs: claim, Lease: m.lease, RequestId: randomID(), Prefetch: true, Busy: wanted.isBusy,
 	}
 	c.scheduleFlush()
 	c.mu.Unlock()
@@ -317,7 +328,7 @@ func (c *Consumer) consume(ctx context.Context, limit int, wait time.Duration) (
 		// The acknowledgements may have arrived, but sending them twice is harmless.
 		c.acknowledged.claims = append(c.acknowledged.claims, request.Acknowledge...)
 	}
-	return response.GetDeliveries(), err
+	return response, err
 }
 
 // endBatch adapts the window to the handler's speed, so that the next batch takes well under its hold time. The window grows only

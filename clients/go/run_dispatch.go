@@ -34,6 +34,9 @@ type dispatcher struct {
 	// finished receives an item whenever one of them ends.
 	finished        chan struct{}
 	transitInterval time.Duration
+	// exclusiveUntil is set while the next message must be handled with no other. It ends the wait for handlers that ignore their
+	// timeout.
+	exclusiveUntil time.Time
 }
 
 // newDispatcher returns a dispatcher whose handlers get the values of the context. The caller must finish it.
@@ -79,19 +82,24 @@ func (d *dispatcher) step(ctx context.Context, mailbox *Mailbox, wait time.Durat
 		<-d.finished
 	}
 	free := d.worker.options.Concurrency - d.busy
-	switch {
-	case free == 0 && d.worker.forwards:
-		return d.forwardWhileBusy(ctx, mailbox)
-	case free == 0:
+	if free == 0 || (d.busy > 0 && time.Now().Before(d.exclusiveUntil)) {
+		if d.worker.forwards {
+			return d.forwardWhileBusy(ctx, mailbox)
+		}
 		return d.standByWhileBusy(ctx, mailbox)
 	}
-	var transit []*pb.Claim
+	wanted := demand{messages: free, wait: wait, isBusy: d.busy > 0 && d.exclusiveUntil.IsZero(), diverts: d.worker.bypassesHandler}
+	var got supply
 	err := d.worker.monitor(receiving, wait, func() (err error) {
-		transit, err = d.consumer.fill(ctx, demand{messages: free, wait: wait, diverts: d.worker.bypassesHandler})
+		got, err = d.consumer.fill(ctx, wanted)
 		return err
 	})
 	if err != nil {
 		return mailbox.engine.explain(err)
+	}
+	d.exclusiveUntil = time.Time{}
+	if got.isExclusive {
+		d.exclusiveUntil = time.Now().Add(d.worker.options.HandlerTimeout)
 	}
 	d.worker.succeed(receiving)
 	for ; free > 0; free-- {
@@ -102,11 +110,11 @@ func (d *dispatcher) step(ctx context.Context, mailbox *Mailbox, wait time.Durat
 		d.busy++
 		go d.work(d.consumer, delivery, from)
 	}
-	if len(transit) == 0 {
+	if len(got.diverted) == 0 {
 		return nil
 	}
 	return retryThroughOutage(ctx, func() error {
-		_, err := mailbox.route(ctx, transit, true)
+		_, err := mailbox.route(ctx, got.diverted, true)
 		return err
 	})
 }
@@ -132,9 +140,17 @@ func (d *dispatcher) standByWhileBusy(ctx context.Context, mailbox *Mailbox) err
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	var exclusiveEnd <-chan time.Time
+	if patience := time.Until(d.exclusiveUntil); patience > 0 {
+		timer := time.NewTimer(patience)
+		defer timer.Stop()
+		exclusiveEnd = timer.C
+	}
 	failure := make(chan error, 1)
 	go func() { failure <- d.standBy(ctx, mailbox) }()
 	select {
+	case <-exclusiveEnd:
+		return nil
 	case <-d.finished:
 		d.busy--
 		return nil

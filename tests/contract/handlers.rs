@@ -18,7 +18,10 @@ use meshstore::{
 };
 use meshstore_test_support::processes::until;
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
 
 use super::consumers::{number, until_counts, with_messages};
 
@@ -112,6 +115,39 @@ fn messages_that_were_prefetched_with_a_poison_message_lose_no_attempt() {
         }
         assert_eq!(attempts, [1; 8]);
         assert_eq!(mailbox.status().await.unwrap().dead_letters, 1);
+    });
+}
+
+#[test]
+fn messages_that_are_handled_beside_a_poison_message_do_not_become_dead_letters() {
+    with_messages(4, async |client, mailbox| {
+        mailbox.configure(MailboxSettings { max_deliveries: Some(3), ..MailboxSettings::default() }).await.unwrap();
+        let handled = Arc::new(AtomicU32::new(0));
+        while mailbox.status().await.unwrap().depth() > 0 {
+            let lease = client.leases().grant(60 * SECOND).await.unwrap();
+            let runner = mailbox.clone().with_lease(lease.id()).runner(RunOptions::default().concurrency(4)).unwrap();
+            let crash = Arc::new(Notify::new());
+            let (handled, crashed) = (Arc::clone(&handled), Arc::clone(&crash));
+            let run = runner.run(move |delivery: Delivery| {
+                let (handled, crash) = (Arc::clone(&handled), Arc::clone(&crash));
+                async move {
+                    sleep(SECOND).await;
+                    if number(&delivery) == 1 {
+                        crash.notify_one();
+                    }
+                    sleep(SECOND).await;
+                    handled.fetch_add(1, Relaxed);
+                    Ok(())
+                }
+            });
+            tokio::select! {
+                ended = run => panic!("{ended:?}"),
+                () = crashed.notified() => {}
+                () = until_counts(&mailbox, [0, 0]) => {}
+            }
+            lease.revoke().await.unwrap();
+        }
+        assert_eq!((handled.load(Relaxed), mailbox.status().await.unwrap().dead_letters), (3, 1));
     });
 }
 

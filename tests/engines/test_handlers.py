@@ -2,6 +2,8 @@
 
 from itertools import accumulate
 
+import meshstore
+
 from waiting import until, until_equal
 
 
@@ -78,6 +80,23 @@ def test_concurrency_is_used_and_bounded(new_mesh, program):
     running = accumulate(1 if event.startswith("got") else -1 for event in engine.events("got", "done"))
     assert max(running) == 2
     assert len(engine.events("done")) == 5
+
+
+def test_the_last_attempt_after_a_lost_claim_runs_with_no_other_message(new_mesh, program):
+    mesh = new_mesh("a")
+    mailbox = mesh.mailbox("a")
+    mailbox.configure(meshstore.MailboxSettings(max_deliveries=2))
+    mesh.send("a", "sleep:700")
+    suspect = mailbox.next()
+    engine = mesh.start(program, "a")
+    mesh.send("a", "sleep:2000")
+    engine.wait_for("got")
+    suspect.extend(0.1)
+    until(lambda: mailbox.status().ready or engine.events("got sleep:700"))
+    mesh.send("a", "after")
+    engine.wait_for("done after")
+    events = [" ".join(event.split()[:2]) for event in engine.events("got", "done")]
+    assert events == [f"{verb} {text}" for text in ("sleep:2000", "sleep:700", "after") for verb in ("got", "done")]
 
 
 def test_shutdown_finishes_or_returns_what_is_in_hand(new_mesh, program):

@@ -125,27 +125,28 @@ export class Consumer implements AsyncIterable<Delivery> {
   /**
    * @internal
    * Makes one call for the next batch, of at least `wanted` messages if there are that many. Call it when `take` returns nothing.
-   * `unfinished` messages of the last batch are still being handled.
+   * `unfinished` messages of the last batch are still being handled. Returns whether the next message must be handled with no other.
    */
-  async refill({ wanted = 1, waitMs, signals }: Omit<Poll, 'maxMessages'>, unfinished = 0): Promise<void> {
+  async refill({ wanted = 1, ...poll }: Omit<Poll, 'maxMessages'>, unfinished = 0): Promise<boolean> {
     this.#adaptWindow(unfinished);
     this.#isReceiving = true;
     try {
       // Wait for the release to finish, or later messages would overtake the released ones.
-      if (this.#buffer.length > 0) await abortable(signals, () => this.#release());
+      if (this.#buffer.length > 0) await abortable(poll.signals, () => this.#release());
       const maxMessages = Math.max(this.#window, wanted);
       const claims = this.#takeUnsent();
       // What this call cannot carry must not wait for its response.
       if (this.#acknowledgements.values().some((state) => state === 'unsent')) this.#settleAfter(ACK_DELAY_MS);
       else this.#stopTimer();
-      const { deliveries } = await this.#confirm(
+      const { deliveries, exclusive } = await this.#confirm(
         claims,
-        this.#receiver.consume(claims, { maxMessages, wanted, waitMs, signals }),
+        this.#receiver.consume(claims, { ...poll, maxMessages, wanted }),
       );
       const arrivedAt = performance.now();
       const dueAt = arrivedAt + Math.min(HOLD_MS, Number(deliveries[0]?.claimMs ?? 0) / 3);
       this.#batch = { arrivedAt, dueAt, taken: 0, isFull: deliveries.length === maxMessages };
       this.#buffer = deliveries;
+      return exclusive;
     } finally {
       this.#isReceiving = false;
       if (this.#buffer.length > 0 || this.#acknowledgements.size > 0) this.#settleAfter(this.#leftMs);

@@ -41,6 +41,8 @@ export interface Poll {
   maxMessages: number;
   /** How many of them are handled at once; the others are prefetched. Default: all. */
   wanted?: number;
+  /** Whether any message is being handled. Only `consume` tells the store. */
+  isBusy?: boolean;
   waitMs: number;
   signals: Signals;
 }
@@ -66,7 +68,7 @@ export class Receiver {
   /** Acknowledges, and then prefetches. */
   consume(acknowledge: Claim[], poll: Poll): Promise<ConsumeResponse> {
     return this.#claim(poll, (request) =>
-      this.#scope.call(method.consume, { ...request, acknowledge, prefetch: true }),
+      this.#scope.call(method.consume, { ...request, acknowledge, prefetch: true, busy: poll.isBusy }),
     );
   }
 

@@ -32,6 +32,30 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
     return inbox;
   }
 
+  test('the last attempt after a lost claim runs with no other message', async () => {
+    const inbox = await filled(['suspect']);
+    await inbox.configure({ maxDeliveries: 2 });
+    const [suspect] = await take(inbox, 1);
+    const gates = { first: gate(), suspect: gate() };
+    const events = [];
+    const handle = async ({ message }) => {
+      events.push(`got ${textOf(message)}`);
+      await gates[textOf(message)]?.opened;
+      events.push(`done ${textOf(message)}`);
+    };
+    start(inbox, handle, { concurrency: 3 });
+    await inbox.send(inbox.name, 'first');
+    await until('the first message', () => events.length > 0);
+    await suspect.extend({ claimMs: 100 });
+    await until('the end of the claim', async () => events.length > 1 || (await inbox.status()).ready > 0);
+    await inbox.send(inbox.name, 'last');
+    gates.first.open();
+    await until('the suspect', () => events.includes('got suspect'));
+    gates.suspect.open();
+    await emptied(inbox);
+    expect(events).toEqual(['first', 'suspect', 'last'].flatMap((text) => [`got ${text}`, `done ${text}`]));
+  });
+
   test('a handler that returns has acknowledged, and the status tells the life of the run', async () => {
     const inbox = await filled(['a', 'b']);
     const seen = [];

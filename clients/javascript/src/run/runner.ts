@@ -32,6 +32,8 @@ export class Runner {
   readonly #busy = new Set<Handling>();
   /** Those of them that came with the last batch. */
   readonly #unfinished = new Set<Handling>();
+  /** Whether the store has said that the next message must be handled with no other. */
+  #isExclusive = false;
   #isStopping = false;
   #supervisor: ReturnType<typeof setTimeout> | undefined;
   #wake: (() => void) | undefined;
@@ -64,12 +66,21 @@ export class Runner {
     return this.#worker.settings.concurrency - this.#busy.size;
   }
 
+  /** Whether a message is in hand. A handler that outlives its timeout does not count, since it may never end. */
+  get #isHandling(): boolean {
+    return this.#busy.values().some(({ isSettled }) => !isSettled);
+  }
+
+  get #canReceive(): boolean {
+    return this.#free > 0 && !(this.#isExclusive && this.#isHandling);
+  }
+
   async #consume(): Promise<never> {
     let hasConnected = false;
     for (;;) {
       for (let delivery; this.#free > 0 && (delivery = this.#take());) void this.#handleFrom(delivery);
       throwIfAborted(this.#stops);
-      if (this.#free === 0) {
+      if (!this.#canReceive) {
         await this.#waitForFreeHandler();
         continue;
       }
@@ -92,8 +103,8 @@ export class Runner {
   /** Meanwhile requests must still find the run. */
   async #waitForFreeHandler(): Promise<void> {
     const freed = new Promise<void>((resolve) => (this.#wake = resolve));
-    while (!(await settlesWithin(freed, STAND_BY_AFTER_MS))) {
-      if (this.#busy.values().every(({ isSettled }) => isSettled)) {
+    while (!(await settlesWithin(freed, STAND_BY_AFTER_MS)) && !this.#canReceive) {
+      if (!this.#isHandling) {
         this.#status.degrade('all handlers are still running after their timeout; let them end with their signal');
       } else {
         // The next receive reports an error that lasts.
@@ -103,12 +114,12 @@ export class Runner {
   }
 
   async #receive(waitMs: number): Promise<void> {
-    const poll = { wanted: this.#free, waitMs, signals: this.#stops };
+    const poll = { wanted: this.#free, isBusy: this.#isHandling, waitMs, signals: this.#stops };
     const receiving = this.#worker.consumer.refill(poll, this.#unfinished.size);
     this.#unfinished.clear();
     const isOverdue = !(await settlesWithin(receiving, waitMs + OVERDUE_MS));
     if (isOverdue && !this.#status.isDegraded) this.#status.degrade('the store does not respond');
-    return receiving;
+    this.#isExclusive = await receiving;
   }
 
   #take(): Delivery | undefined {

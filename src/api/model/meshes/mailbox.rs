@@ -20,6 +20,8 @@ pub struct Receive {
     pub request_id: u64,
     /// Whether the messages may wait in the consumer's buffer.
     pub prefetch: bool,
+    /// Whether the consumer's process is handling other messages.
+    pub is_busy: bool,
 }
 
 /// A message that a consumer has claimed.

@@ -91,11 +91,11 @@ impl Consumer {
         Self::start(Inner { fetches_content: false, ..Inner::new(mailbox, prefetch) })
     }
 
-    /// Makes one call for the next batch, of at least `wanted` messages if there are that many, unless a message is prefetched.
-    /// `unfinished` messages of the latest batch are still being handled. Cancel-safe.
-    pub(in crate::mesh) async fn fill(&self, wanted: u32, unfinished: usize, wait: Duration) -> Result<()> {
+    /// Makes one call for the next batch, unless a message is prefetched. Returns whether the next message must be handled with no
+    /// other. Cancel-safe.
+    pub(in crate::mesh) async fn fill(&self, demand: Demand) -> Result<bool> {
         let _receiving = self.inner.receiving.lock().await;
-        self.inner.fill(wanted, unfinished, wait).await
+        self.inner.fill(demand).await
     }
 
     /// The next message, if one is prefetched and `accepts` it.
@@ -175,6 +175,18 @@ impl Drop for Consumer {
     }
 }
 
+/// What the caller of [`Consumer::fill`] asks for.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::mesh) struct Demand {
+    /// How many messages it can handle at once. More may be prefetched.
+    pub(in crate::mesh) messages: u32,
+    pub(in crate::mesh) wait: Duration,
+    /// How many messages of the latest batch are still being handled.
+    pub(in crate::mesh) unfinished: usize,
+    /// Whether any message is being handled.
+    pub(in crate::mesh) is_busy: bool,
+}
+
 /// What a consumer shares with its background task.
 #[derive(Debug)]
 struct Inner {
@@ -213,7 +225,7 @@ impl Inner {
         // `MAX_HOLD`, because a background release holds the lock for one round trip.
         let Ok(_receiving) = timeout(wait.max(MAX_HOLD), self.receiving.lock()).await else { return Ok(None) };
         loop {
-            self.fill(1, 0, remaining().min(MAX_POLL_WAIT)).await?;
+            self.fill(Demand { messages: 1, wait: remaining().min(MAX_POLL_WAIT), ..Demand::default() }).await?;
             let next = self.state().take();
             if next.is_some() || millis(remaining()) == 0 {
                 return Ok(next);
@@ -222,20 +234,20 @@ impl Inner {
     }
 
     /// Makes one call for the next batch, unless the buffer has a message. The caller holds `receiving`.
-    async fn fill(&self, wanted: u32, unfinished: usize, wait: Duration) -> Result<()> {
+    async fn fill(&self, demand: Demand) -> Result<bool> {
         self.release_if_due().await?;
         if !self.state().buffer.is_empty() {
-            return Ok(());
+            return Ok(false);
         }
-        let max_messages = self.state().next_window(unfinished).max(wanted);
-        let batch = self.consume(max_messages, wait).await?;
+        let max_messages = self.state().next_window(demand.unfinished).max(demand.messages);
+        let (batch, is_exclusive) = self.consume(max_messages, demand).await?;
         self.state().begin_batch(batch, max_messages);
         self.has_messages.notify_one();
-        Ok(())
+        Ok(is_exclusive)
     }
 
-    /// Sends the acknowledgements, and waits for up to `max_messages`.
-    async fn consume(&self, max_messages: u32, wait: Duration) -> Result<Vec<Delivery>> {
+    /// Sends the acknowledgements, and waits for up to `max_messages`. Returns them, and whether the next message is exclusive.
+    async fn consume(&self, max_messages: u32, Demand { wait, is_busy, .. }: Demand) -> Result<(Vec<Delivery>, bool)> {
         let mailbox = &self.mailbox;
         let (acks, request) = PendingAcks::begin(self);
         let pending = PendingReceive::begin(mailbox);
@@ -246,13 +258,15 @@ impl Inner {
             lease: mailbox.lease,
             request_id: pending.request_id,
             prefetch: true,
+            busy: is_busy,
             ..request
         };
         let receive = async {
             let response = mailbox.client.long_poll(wait, request).await?;
             acks.confirm(&response);
             let deliveries = mailbox.deliveries(response.deliveries)?;
-            if self.fetches_content { with_content(deliveries).await } else { Ok(deliveries) }
+            let deliveries = if self.fetches_content { with_content(deliveries).await? } else { deliveries };
+            Ok((deliveries, response.exclusive))
         };
         pending.finish(receive.await)
     }

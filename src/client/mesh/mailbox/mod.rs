@@ -24,7 +24,6 @@ pub use meshstore_api::model::{
 };
 use meshstore_api::{Error, Result};
 
-pub(super) use self::receive::MAX_POLL_WAIT;
 pub use self::{
     consumer::Consumer,
     delivery::Delivery,
@@ -32,6 +31,7 @@ pub use self::{
     send::Committed,
     transaction::DeliveryTransaction,
 };
+pub(super) use self::{consumer::Demand, receive::MAX_POLL_WAIT};
 use crate::Client;
 
 /// Checks the name of one mailbox for a request in which the empty name means all mailboxes.

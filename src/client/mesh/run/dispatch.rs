@@ -9,17 +9,18 @@ use meshstore_api::{Error, Result};
 use tokio::{
     sync::Semaphore,
     task::AbortHandle,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
+    RunOptions,
     control::{Activity, is_ownership_lost, is_transient},
     job::Job,
     worker::Worker,
 };
 use crate::{
     Delivery, Mailbox,
-    mailbox::{Consumer, MAX_POLL_WAIT},
+    mailbox::{Consumer, Demand, MAX_POLL_WAIT},
 };
 
 /// The most messages in a batch, unless more handlers are free.
@@ -41,6 +42,8 @@ pub(super) struct Dispatcher {
     /// A permit for each handler that is free.
     slots: Arc<Semaphore>,
     transit_interval: Duration,
+    /// When the store said that the next message must be handled with no other, if its latest response did.
+    exclusive_since: Option<Instant>,
 }
 
 impl Dispatcher {
@@ -52,6 +55,7 @@ impl Dispatcher {
             worker,
             consumer: None,
             transit_interval: MIN_TRANSIT_INTERVAL,
+            exclusive_since: None,
         }
     }
 
@@ -76,10 +80,20 @@ impl Dispatcher {
     async fn step(&mut self, mailbox: &Mailbox, consumer: &Arc<Consumer>, wait: Duration) -> Result<()> {
         let free = u32::try_from(self.slots.available_permits()).unwrap_or(u32::MAX);
         if free == 0 {
-            return self.wait_for_slot(mailbox).await;
+            return self.wait_for_slots(mailbox, 1).await;
+        }
+        let RunOptions { concurrency, handler_timeout, .. } = self.worker.options;
+        let is_busy = free < concurrency;
+        // A handler that outlives its timeout may never end.
+        let patience = self.exclusive_since.and_then(|since| handler_timeout.checked_sub(since.elapsed()));
+        if let Some(patience) = patience.filter(|patience| is_busy && !patience.is_zero()) {
+            return timeout(patience, self.wait_for_slots(mailbox, concurrency)).await.unwrap_or(Ok(()));
         }
         let worker = &self.worker;
-        worker.control.monitor(Activity::Receiving, wait, consumer.fill(free, worker.end_batch(), wait)).await?;
+        let is_busy = is_busy && self.exclusive_since.is_none();
+        let demand = Demand { messages: free, wait, unfinished: worker.end_batch(), is_busy };
+        let is_exclusive = worker.control.monitor(Activity::Receiving, wait, consumer.fill(demand)).await?;
+        self.exclusive_since = is_exclusive.then(Instant::now);
         let transit = consumer.take_all(|delivery| worker.bypasses_handler(delivery));
         while let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned()
             && let Some(delivery) = consumer.try_next()
@@ -101,15 +115,15 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// Waits for a while until a handler is free. Meanwhile mail for other nodes must move on, and requests must find the runner.
-    async fn wait_for_slot(&mut self, mailbox: &Mailbox) -> Result<()> {
+    /// Waits for a while until `count` handlers are free. Meanwhile mail for other nodes must move on, and requests must find the runner.
+    async fn wait_for_slots(&mut self, mailbox: &Mailbox, count: u32) -> Result<()> {
         if !self.worker.forwards_transit {
             return tokio::select! {
-                _ = self.slots.acquire() => Ok(()),
+                _ = self.slots.acquire_many(count) => Ok(()),
                 Err(error) = announce(mailbox) => Err(error),
             };
         }
-        if timeout(self.transit_interval, self.slots.acquire()).await.is_err() {
+        if timeout(self.transit_interval, self.slots.acquire_many(count)).await.is_err() {
             self.transit_interval = match mailbox.forward_transit(Vec::new(), true).await? {
                 true => MIN_TRANSIT_INTERVAL,
                 false => (self.transit_interval * 2).min(MAX_TRANSIT_INTERVAL),

@@ -109,6 +109,11 @@ impl Deliveries {
         self.count == 0 || self.reason == LOST_CLAIM
     }
 
+    /// Whether this claim is the last attempt, and follows a lost one. Nothing else may then crash its consumer.
+    pub(super) fn is_exclusive(&self, max_deliveries: Option<u32>) -> bool {
+        self.reason == LOST_CLAIM && max_deliveries.is_some_and(|max| self.attempts() >= max)
+    }
+
     pub(super) fn decode(view: &View, payload: &[u8]) -> Result<Self> {
         if payload.is_empty() {
             return Ok(Self::default());

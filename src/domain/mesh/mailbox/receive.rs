@@ -72,6 +72,8 @@ pub struct Claimed {
     pub keys: Vec<Key>,
     /// The messages delivered to the caller, in order of arrival.
     pub mail: Vec<ClaimedMessage>,
+    /// Whether the next message must be handled with no other. It is the one in `mail`, unless the consumer is busy.
+    pub is_exclusive: bool,
     /// A message that was claimed out of turn, and that the write releases.
     pub withheld: Option<ClaimedMessage>,
 }
@@ -164,18 +166,20 @@ pub fn resume(view: &View, request: &Receive, handed_over: Option<(&Key, u64)>, 
         lease::check_exists(view, request.lease)?;
     }
     messages.sort_by_key(QueuedMessage::position);
+    let settings = settings::effective(view, &request.mailbox)?;
     let mut resumed = Claimed::default();
     let mut bytes = 0;
     for message in messages.iter().take(max_messages(request)) {
         let State::Claimed { until_ms } = message.entry.state else { continue };
         if until_ms > now.log_time_ms && bytes < limits::PAGE_BYTES {
             let claim_ms = match handed_over {
-                Some(_) => settings::claim_ms(&settings::effective(view, &request.mailbox)?, request.claim_ms)?,
+                Some(_) => settings::claim_ms(&settings, request.claim_ms)?,
                 None => until_ms - now.log_time_ms,
             };
             let delivery = deliver(view, message, &message.entry.deliveries, claim_ms)?;
             bytes += delivered_bytes(message, &delivery);
             resumed.mail.push(delivery);
+            resumed.is_exclusive |= message.entry.deliveries.is_exclusive(settings.max_deliveries);
         }
     }
     if let ([only], [_]) = (messages.as_slice(), resumed.mail.as_slice())
@@ -259,7 +263,7 @@ impl Claiming<'_> {
     }
 
     fn claim_among(&self, view: &View, candidates: &[IndexEntry], max_count: usize) -> Result<Claimed> {
-        let Receive { mailbox, lease, claim_ms, prefetch, .. } = self.request;
+        let Receive { mailbox, lease, claim_ms, prefetch, is_busy, .. } = self.request;
         let mut claimed = Claimed::default();
         if *lease != 0 {
             lease::check_exists(view, *lease)?;
@@ -301,6 +305,10 @@ impl Claiming<'_> {
             let is_last = settings.max_deliveries.is_some_and(|max| claim.attempts() >= max);
             let is_delivered_alone = earlier.may_be_poison() && (is_last || (*prefetch && earlier.count > 0));
             if is_delivered_alone && !deliveries.is_empty() {
+                break;
+            }
+            claimed.is_exclusive = claim.is_exclusive(settings.max_deliveries);
+            if claimed.is_exclusive && *is_busy {
                 break;
             }
             let mail = deliver(view, &message, &claim, claim_ms)?;

@@ -146,7 +146,7 @@ impl handlers::Mailbox for Mailbox {
         let (call, v1::ReceiveRequest { mailbox, max_messages, wait_ms, claim_ms, lease, request_id }) =
             Call::open_addressed(&self.node, request).await?;
         let max_messages = max_messages.max(1);
-        let request = Receive { mailbox, max_messages, wait_ms, claim_ms, lease, request_id, prefetch: false };
+        let request = Receive { mailbox, max_messages, wait_ms, claim_ms, lease, request_id, ..Receive::default() };
         let Received { revision, mail, .. } =
             self.owners.receive(&self.node, call.caller(None)?, request, None).await?;
         Ok(Response::new(v1::ReceiveResponse { revision, leader_id: self.node.id(), deliveries: list::convert(mail) }))
@@ -190,16 +190,25 @@ impl handlers::Mailbox for Mailbox {
 
     async fn consume(self: Arc<Self>, request: Request<v1::ConsumeRequest>) -> RpcResult<v1::ConsumeResponse> {
         let (call, request) = Call::open_addressed(&self.node, request).await?;
-        let v1::ConsumeRequest { mailbox, acknowledge, max_messages, wait_ms, claim_ms, lease, request_id, prefetch } =
-            request;
+        let v1::ConsumeRequest {
+            mailbox,
+            acknowledge,
+            max_messages,
+            wait_ms,
+            claim_ms,
+            lease,
+            request_id,
+            prefetch,
+            busy,
+        } = request;
         let claims =
             Some(Claims::new(mailbox.clone(), list::convert(acknowledge))?).filter(|claims| claims.count() > 0);
         let prefetch = prefetch && !Bug::PrefetchCounted.is_on();
-        let request = Receive { mailbox, max_messages, wait_ms, claim_ms, lease, request_id, prefetch };
-        let Received { revision, mail, lost } =
+        let request = Receive { mailbox, max_messages, wait_ms, claim_ms, lease, request_id, prefetch, is_busy: busy };
+        let Received { revision, mail, is_exclusive: exclusive, lost } =
             self.owners.receive(&self.node, call.caller(None)?, request, claims).await?;
         let deliveries = list::convert(mail);
-        Ok(Response::new(v1::ConsumeResponse { revision, leader_id: self.node.id(), deliveries, lost }))
+        Ok(Response::new(v1::ConsumeResponse { revision, leader_id: self.node.id(), deliveries, lost, exclusive }))
     }
 
     async fn release(self: Arc<Self>, request: Request<v1::ReleaseClaimsRequest>) -> RpcResult<v1::WriteResponse> {

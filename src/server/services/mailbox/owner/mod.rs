@@ -44,6 +44,7 @@ pub struct Owners(Arc<Mutex<HashMap<String, mpsc::UnboundedSender<Command>>>>);
 pub(in crate::services) struct Received {
     pub(super) revision: u64,
     pub(super) mail: Vec<ClaimedMessage>,
+    pub(super) is_exclusive: bool,
     /// The ids of the messages that could not be acknowledged.
     pub(super) lost: Vec<String>,
 }

@@ -51,6 +51,8 @@ pub(super) struct Plan {
     /// The messages that it changes, apart from those that it acknowledges.
     pub(super) keys: Vec<Key>,
     pub(super) mail: Vec<ClaimedMessage>,
+    /// Whether the next message must be handled with no other.
+    pub(super) is_exclusive: bool,
     /// Whether it requeues messages whose claims have ended.
     pub(super) requeues: bool,
     /// The number of messages that it acknowledges.
@@ -124,7 +126,7 @@ impl Planner {
         }
         let claimed = self.claiming(call, now, acknowledged).decide(view)?;
         if claimed.keys.is_empty() {
-            return Ok(Plan::default());
+            return Ok(Plan { is_exclusive: claimed.is_exclusive, ..Plan::default() });
         }
         self.delayed_first = !self.delayed_first;
         Ok(claimed.into())
@@ -167,7 +169,7 @@ impl Planner {
 }
 
 impl From<Claimed> for Plan {
-    fn from(Claimed { write, keys, mail, .. }: Claimed) -> Self {
-        Self { write, keys, mail, ..Self::default() }
+    fn from(Claimed { write, keys, mail, is_exclusive, .. }: Claimed) -> Self {
+        Self { write, keys, mail, is_exclusive, ..Self::default() }
     }
 }

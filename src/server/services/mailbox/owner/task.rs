@@ -169,7 +169,7 @@ impl Owner {
                 self.planner.reserved.extend(plan.keys.iter().cloned());
                 self.start(call.request.request_id, step::propose(node, call, Box::new(plan)));
             }
-            Ok(plan) if plan.mail.is_empty() && instant < call.until && !is_cancelled => {
+            Ok(plan) if plan.mail.is_empty() && !plan.is_exclusive && instant < call.until && !is_cancelled => {
                 call.handed_over = None;
                 // Acknowledgements of lost claims take no write, but the caller must learn of them.
                 if call.to_acknowledge.take().is_some() {
@@ -178,9 +178,9 @@ impl Owner {
                 return Some(call);
             }
             _ if !call.is_confirmed => self.start(call.request.request_id, step::confirm(node, call)),
-            Ok(Plan { mail, lost, .. }) => {
+            Ok(Plan { mail, is_exclusive, lost, .. }) => {
                 call.lost.extend(lost);
-                self.respond(*call, snapshot.view.revision(), mail);
+                self.respond(*call, snapshot.view.revision(), mail, is_exclusive);
             }
             Err(error) => self.fail(*call, error),
         }
@@ -211,13 +211,17 @@ impl Owner {
         call.rests_until = Instant::now();
         match result {
             Ok(Some(revision)) => {
-                let Plan { mail, requeues, acknowledged, lost, to_acknowledge, .. } = *plan;
+                let Plan { mail, is_exclusive, requeues, acknowledged, lost, to_acknowledge, .. } = *plan;
                 self.queue.activity().acknowledgements.add(acknowledged);
                 call.lost.extend(lost);
                 call.to_acknowledge = to_acknowledge;
                 call.is_confirmed = true;
                 call.may_requeue = !requeues;
-                if mail.is_empty() { self.waiting.push_front(call) } else { self.respond(*call, revision, mail) }
+                if mail.is_empty() {
+                    self.waiting.push_front(call)
+                } else {
+                    self.respond(*call, revision, mail, is_exclusive)
+                }
             }
             Ok(None) => self.waiting.push_front(call),
             Err(error) => {
@@ -229,13 +233,13 @@ impl Owner {
         }
     }
 
-    fn respond(&mut self, call: ReceiveCall, revision: u64, mail: Vec<ClaimedMessage>) {
+    fn respond(&mut self, call: ReceiveCall, revision: u64, mail: Vec<ClaimedMessage>, is_exclusive: bool) {
         let ReceiveCall { request, token, lost, reply, .. } = call;
         let has_claims = !mail.is_empty();
         if !reply.is_closed() {
             self.count_deliveries(&mail);
         }
-        if reply.send(Ok(Received { revision, mail, lost })).is_err() && has_claims {
+        if reply.send(Ok(Received { revision, mail, is_exclusive, lost })).is_err() && has_claims {
             self.release(request.request_id, token);
         }
     }

@@ -92,7 +92,7 @@ def test_the_last_attempt_after_a_lost_claim_runs_with_no_other_message(new_mesh
     mesh.send("a", "sleep:2000")
     engine.wait_for("got")
     suspect.extend(0.1)
-    until(lambda: mailbox.status().ready or engine.events("got sleep:700"))
+    engine.wait_for("got sleep:700")
     mesh.send("a", "after")
     engine.wait_for("done after")
     events = [" ".join(event.split()[:2]) for event in engine.events("got", "done")]

@@ -33,7 +33,8 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
   }
 
   test('the last attempt after a lost claim runs with no other message', async () => {
-    const inbox = await filled(['suspect']);
+    const storage = await connect(client, cluster.options);
+    const inbox = await filled(['suspect'], { storage });
     await inbox.configure({ maxDeliveries: 2 });
     const [suspect] = await take(inbox, 1);
     const gates = { first: gate(), suspect: gate() };
@@ -46,11 +47,13 @@ describe.each(Object.keys(CLIENTS))('%s', (client) => {
     start(inbox, handle, { concurrency: 3 });
     await inbox.send(inbox.name, 'first');
     await until('the first message', () => events.length > 0);
+    const calls = recordCalls(storage);
     await suspect.extend({ claimMs: 100 });
-    await until('the end of the claim', async () => events.length > 1 || (await inbox.status()).ready > 0);
-    await inbox.send(inbox.name, 'last');
+    const standsBy = ({ method, request }) => method === 'Consume' && request.waitMs && !request.maxMessages;
+    await until('the end of the claim', () => events.length > 1 || calls.some(standsBy));
     gates.first.open();
     await until('the suspect', () => events.includes('got suspect'));
+    await inbox.send(inbox.name, 'last');
     gates.suspect.open();
     await emptied(inbox);
     expect(events).toEqual(['first', 'suspect', 'last'].flatMap((text) => [`got ${text}`, `done ${text}`]));

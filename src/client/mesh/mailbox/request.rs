@@ -70,9 +70,9 @@ impl Mailbox {
     /// if the leader changes. This mailbox needs no consumer. `mail` is the content, or a [`Mail::of`] with headers, a correlation id,
     /// an ordering key or a deduplication key.
     ///
-    /// Errors: `AlreadyExists` for a duplicate; `NotFound` of the kind `consumer` or `service` if the recipient has no consumer or instance; `Refused`
-    /// if the handler has failed; `Unknown`; `DeadlineExceeded`. After a timeout the request is no longer delivered, and unless
-    /// the error [may have applied](Error::may_have_applied), no handler has committed changes for it, or ever will.
+    /// Errors: `AlreadyExists` for a duplicate; `NotFound` of the kind `consumer` or `service` if the recipient has no consumer or
+    /// instance; `Refused` if the handler has failed; `Unknown`; `DeadlineExceeded`. After a timeout the request is no longer delivered,
+    /// and unless the error [may have applied](Error::may_have_applied), no handler has committed changes for it, or ever will.
     pub async fn request(&self, to: impl Into<Recipient>, mail: impl Into<Mail>, timeout: Duration) -> Result<Reply> {
         let to = to.into();
         if !(1..=limits::REQUEST_TIMEOUT_MAX_MS).contains(&millis(timeout)) {

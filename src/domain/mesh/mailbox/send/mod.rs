@@ -143,7 +143,9 @@ impl Outbox {
         self
     }
 
-    /// This outbox with a receiver or a destination for each message to a service. `resolve` returns the name of a node. Errors: those of `resolve`.
+    /// This outbox with a receiver or a destination for each message to a service. `resolve` returns the name of a node.
+    ///
+    /// Errors: those of `resolve`.
     pub fn with_receivers(&self, resolve: impl Fn(ServiceLookup<'_>) -> Result<String>) -> Result<Cow<'_, Self>> {
         if self.mail.iter().all(|prepared| prepared.mail.service.is_empty()) {
             return Ok(Cow::Borrowed(self));

@@ -12,11 +12,13 @@ use std::{
 use meshstore::{
     Client, Error,
     client::{Declaration, ReadMode},
+    proto::v1,
     testing::Cluster,
 };
 use meshstore_api::model::document::{FindAndUpdate, Modification};
 use meshstore_platform::{Clock, clock::RealClock};
 use meshstore_test_support::processes::{binary, run, until};
+use prost::Message as _;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use serde_json::json;
 
@@ -62,6 +64,23 @@ async fn a_leader_that_is_cut_off_paused_or_killed_is_replaced() {
         cluster.heal();
         assert_eq!(at(&cluster, old).state().get("round").await.unwrap().value, round.to_string());
     }
+}
+
+/// A batch that begins and commits asks no quorum at first, and one that writes nothing has no commit that would.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_is_cut_off_does_not_report_what_a_batch_has_found() {
+    let cluster = start(&[]);
+    let leader = cluster.leader();
+    let client = at(&cluster, leader);
+    let request = v1::DeleteStateRequest { key: "missing".into(), ..Default::default() }.encode_to_vec().into();
+    let delete = v1::BatchCall { method: "/meshstore.v1.Mesh/DeleteState".into(), request, deferred: false };
+    let batch = v1::BatchRequest { calls: vec![delete], commit: true, ..Default::default() }.encode_to_vec();
+    let send =
+        async |client: Client| client.call_encoded("/meshstore.v1.Transactions/Batch", batch.clone().into()).await;
+    let response = v1::BatchResponse::decode(send(client.clone()).await.unwrap()).unwrap();
+    assert!(response.failure.unwrap().message.contains("not found"));
+    cluster.partition(leader);
+    send(hasty(&client)).await.unwrap_err();
 }
 
 #[tokio::test(flavor = "multi_thread")]

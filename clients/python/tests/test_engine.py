@@ -230,7 +230,8 @@ def test_an_engine_outlives_the_leader_but_not_the_cluster(tmp_path):
 
         brief = db.with_deadline(2).engine("m", "c.m", ttl=2).join()
         cluster.stop()
-        assert brief.receive() is None
+        with pytest.raises(meshstore.Unavailable, match="could not be renewed"):
+            brief.receive()
         assert brief.lost
         assert paths.next_hop("b.m") == "b.m"
         cluster.start()

@@ -141,3 +141,11 @@ def test_an_unknown_option_is_refused_by_name() -> None:
     assert raised.value.field == "dates"
     with pytest.raises(meshstore.InvalidArgument, match="strict_namespaces"):
         meshstore.connect("meshstore://127.0.0.1/?strict_namespaces=true", lazy=True)
+
+
+def test_it_exports_the_same_names_when_pytest_rewrites_it(run):
+    # pytest rewrites each installed package that has a plugin, and adds names of its own to the modules.
+    rewrite = "import _pytest.config\n_pytest.config._prepareconfig([])\n"
+    rewrite += "import pytest\npytest.register_assert_rewrite('meshstore')\n"
+    names = run("print('@py_builtins' in vars(meshstore), *meshstore.aio.__all__)", first=rewrite)
+    assert names == ["True", *meshstore.__all__]

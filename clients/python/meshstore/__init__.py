@@ -22,7 +22,7 @@ except ImportError as error:
         "install a wheel for this platform, or build one: pip install ./clients/python"
     ) from error
 
-from . import _common, _connecting, _generic
+from . import _connecting, _generic
 from . import aio as aio
 from ._arguments import text
 from ._common import *  # noqa: F403
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 else:
     # Type checkers find the same names without this list, and could not evaluate it.
-    __all__ = [name for name in (*dir(_common), *dir(_generic), "connect") if name[0].isalpha()]
+    __all__ = list(aio.__all__)
 
 __version__ = _native.VERSION
 

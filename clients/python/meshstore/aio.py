@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 else:
     # Type checkers find the same names without this list, and could not evaluate it.
+    # The filter drops private names, and those such as `@py_builtins`, which pytest adds.
     __all__ = [name for name in (*dir(_common), *dir(_generic), "connect") if name[0].isalpha()]
 
 _T = TypeVar("_T")

@@ -127,6 +127,7 @@ def test_event_loops_share_a_client(node, name):
 
 def test_both_modules_have_the_same_names():
     assert meshstore.__all__ == meshstore.aio.__all__
+    assert set(meshstore.__all__) <= vars(meshstore).keys() & vars(meshstore.aio).keys()
 
 
 def test_a_module_for_another_platform_is_explained(python, tmp_path):

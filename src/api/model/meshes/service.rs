@@ -42,6 +42,36 @@ impl Service {
     }
 }
 
+/// What a caller asks for: `NAME` for all instances of a service, or `TAG.NAME` for those with a tag.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Selector<'a> {
+    /// The name of the service.
+    pub name: &'a str,
+    /// The tag that an instance must have, if any.
+    pub tag: Option<&'a str>,
+}
+
+impl<'a> Selector<'a> {
+    /// The name is what follows the last dot, since a tag may have dots, as in `v1.2.billing`. Errors: `InvalidArgument`.
+    pub fn parse(text: &'a str) -> Result<Self> {
+        let Some((tag, name)) = text.rsplit_once('.') else {
+            check_name(text)?;
+            return Ok(Self { name: text, tag: None });
+        };
+        check_name(name)?;
+        if !is_tag(tag) {
+            let rule = format!("must have a tag of 1 to {} bytes before its last dot", limits::SERVICE_NAME_BYTES);
+            return Err(Error::invalid("service", text, rule));
+        }
+        Ok(Self { name, tag: Some(tag) })
+    }
+
+    /// Whether the instance has the name and the tag. It need not be ready.
+    pub fn matches(&self, service: &Service) -> bool {
+        service.name == self.name && self.tag.is_none_or(|tag| service.tags.iter().any(|other| other == tag))
+    }
+}
+
 /// All services of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeServices {
@@ -69,6 +99,10 @@ pub fn is_dns_label(name: &str) -> bool {
         && name.trim_matches('-') == name
 }
 
+fn is_tag(tag: &str) -> bool {
+    (1..=limits::SERVICE_NAME_BYTES).contains(&tag.len())
+}
+
 /// Checks the name of a service. Errors: `InvalidArgument`.
 pub fn check_name(name: &str) -> Result<()> {
     let rule = "must have 1 to 63 of the characters a-z, 0-9 and -, and no - at either end";
@@ -90,7 +124,7 @@ pub fn check(services: &[Service]) -> Result<()> {
             let rule = format!("a service can have at most {}", limits::SERVICE_TAGS);
             return Err(Error::invalid("tags", tags.len().to_string(), rule));
         }
-        if let Some(tag) = tags.iter().find(|tag| !(1..=limits::SERVICE_NAME_BYTES).contains(&tag.len())) {
+        if let Some(tag) = tags.iter().find(|tag| !is_tag(tag)) {
             return Err(Error::invalid(
                 "tags",
                 tag,
@@ -99,4 +133,26 @@ pub fn check(services: &[Service]) -> Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_follows_the_last_dot() {
+        assert_eq!(Selector::parse("billing"), Ok(Selector { name: "billing", tag: None }));
+        assert_eq!(Selector::parse("v1.2.billing"), Ok(Selector { name: "billing", tag: Some("v1.2") }));
+        for text in ["", ".", ".billing", "v2.", "v2.Billing", &format!("{}.billing", "t".repeat(64))] {
+            assert!(matches!(Selector::parse(text), Err(Error::InvalidArgument { .. })), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_selector_matches_by_name_and_tag() {
+        let instance = Service::new("billing").tag("eu").tag("v2");
+        for (text, expected) in [("billing", true), ("v2.billing", true), ("v1.billing", false), ("v2.shop", false)] {
+            assert_eq!(Selector::parse(text).unwrap().matches(&instance), expected, "{text}");
+        }
+    }
 }

@@ -64,7 +64,10 @@ pub use monitor::{
 };
 pub use read::pages::PagedViews;
 use tokio::{sync, task::JoinHandle, time::Instant};
-pub use watch::{Group, Hub, NextChanges, Offer, Piece, Queue, Queues, WatchCounts, Watcher, is_from_earlier_epoch};
+pub use watch::{
+    Activity, Group, Hub, Listener, NextChanges, Offer, Piece, Queue, Queues, WatchCounts, Watcher,
+    is_from_earlier_epoch,
+};
 pub use write::{
     ids::IdGenerator,
     proposer::{Receipt, check_encoded},

@@ -9,9 +9,11 @@
 //! a page would depend on the caller, and no guard could express what a write relied on. Rules are stored as text, so that the
 //! same notation is stored, sent, typed, and shown in refusals.
 
+mod holder;
 pub mod quota;
 pub mod users;
 
+pub use holder::Holder;
 use meshstore_api::{
     Error, Result,
     error::Fault,

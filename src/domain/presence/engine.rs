@@ -1,7 +1,11 @@
 //! Running engines: processes that rejoin automatically, and the services that they advertise.
 
+use std::collections::BTreeMap;
+
 use meshstore_api::{
-    Error, Result, limits,
+    Error, Result,
+    error::Fault,
+    limits,
     model::{
         Key, Record, Reference, ScopeId,
         keyspace::{INDEX_ROUTE_SOURCE, INDEX_ROUTE_TARGET},
@@ -17,11 +21,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Join, Joiner, Reporter,
+    degradation::STALL,
     last_presence::{LastPresence, Process},
     links,
 };
 use crate::{
     Write,
+    policy::Holder,
     topology::{ENGINES, item, read},
 };
 
@@ -31,19 +37,48 @@ pub const SCOPE: ScopeId = ENGINES;
 /// covers the clock skew between leaders.
 const START_TOLERANCE_MS: u64 = 2_000;
 
+/// Marks a record that ends with `advertiser` and `problems`. No encoded length begins with this byte.
+const WITH_DETAILS: &[u8] = b"\xFF";
+
 /// Frozen.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct StoredEngine {
     pub(super) mesh_id: String,
     pub(super) has_handler: bool,
     pub(super) assumes_links: bool,
     /// In order of their names.
-    services: Vec<StoredService>,
+    pub(super) services: Vec<StoredService>,
+    /// The caller that has advertised the services; `None` without authentication, and below the feature level 27.
+    #[serde(skip)]
+    pub(super) advertiser: Option<Holder>,
+    /// What the leader has [observed](super::degradation), by the names of the services.
+    #[serde(skip)]
+    pub(super) problems: BTreeMap<String, Problem>,
+}
+
+/// Why an instance is degraded. Frozen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Problem {
+    /// It asks for no mail, but stays in use, since no healthy instance could take over.
+    Stalled,
+    /// It asks for no mail, and is out of use.
+    Withheld,
+    /// Its grant is gone, so it is out of use.
+    Denied,
+}
+
+impl Problem {
+    fn describe(self, service: &str) -> String {
+        match self {
+            Self::Stalled | Self::Withheld => format!("has taken no mail for {STALL:?}: its handlers are busy or hung"),
+            Self::Denied => format!("lacks the permission `{}`", service::rule(service)),
+        }
+    }
 }
 
 /// Frozen.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct StoredService {
+pub(super) struct StoredService {
     name: String,
     port: u16,
     tags: Vec<String>,
@@ -51,40 +86,69 @@ struct StoredService {
 }
 
 impl StoredEngine {
-    fn read(view: &View, node_id: &str) -> Result<Option<Self>> {
+    pub(super) fn read(view: &View, node_id: &str) -> Result<Option<Self>> {
         let key = SCOPE.key(node_id.as_bytes());
         view.record(&key)?.map(|record| Self::decode(view, &key, &record)).transpose()
     }
 
     pub(super) fn decode(view: &View, key: &Key, record: &Record) -> Result<Self> {
-        super::decode_payload(view, key, record)
-    }
-
-    pub(super) fn services(&self) -> Vec<Service> {
-        let convert = |StoredService { name, port, tags, ready }: &StoredService| {
-            tags.iter().fold(Service::new(name).port(*port).ready(*ready), Service::tag)
+        let Some(payload) = record.value.strip_prefix(WITH_DETAILS) else {
+            return super::decode_payload(view, key, record);
         };
-        self.services.iter().map(convert).collect()
+        let damaged = |error| view.fault(Fault::bug(format!("the record of an engine cannot be read: {error}")));
+        let (engine, advertiser, problems) = codec::decode_payload(payload).map_err(damaged)?;
+        Ok(Self { advertiser, problems, ..engine })
     }
 
-    pub(super) fn offers(&self, name: &str) -> bool {
-        self.services.iter().any(|service| service.ready && service.name == name)
+    /// The services as they were advertised.
+    fn advertised(&self) -> impl Iterator<Item = Service> {
+        self.services.iter().map(|StoredService { name, port, tags, ready }| {
+            tags.iter().fold(Service::new(name).port(*port).ready(*ready), Service::tag)
+        })
     }
 
-    /// The operation that stores the engine with these services. Errors: `InvalidArgument`.
-    fn put(mut self, node_id: &str, services: &[Service]) -> Result<Operation> {
+    /// The services that were advertised as ready, whatever the leader has observed.
+    pub(super) fn offered(&self) -> Vec<Service> {
+        self.advertised().filter(|service| service.ready).collect()
+    }
+
+    /// The services with their problems.
+    pub(super) fn services(&self) -> Vec<Service> {
+        let observe = |mut service: Service| {
+            if let Some(problem) = self.problems.get(&service.name).filter(|_| service.ready) {
+                service.problem = problem.describe(&service.name);
+                service.ready = *problem == Problem::Stalled;
+            }
+            service
+        };
+        self.advertised().map(observe).collect()
+    }
+
+    /// This engine with other services. Errors: `InvalidArgument`.
+    fn advertising(mut self, services: &[Service], advertiser: Option<&Holder>) -> Result<Self> {
         service::check(services)?;
         let convert = |Service { name, port, tags, ready, .. }| StoredService { name, port, tags, ready };
         self.services = services.iter().cloned().map(convert).collect();
         self.services.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(super::put_with_presence(SCOPE, node_id, codec::encode_payload(&self)))
+        self.advertiser = advertiser.filter(|_| !services.is_empty()).cloned();
+        self.problems.retain(|name, problem| {
+            *problem != Problem::Denied && services.iter().any(|service| service.name == *name)
+        });
+        Ok(self)
+    }
+
+    pub(super) fn put(&self, node_id: &str) -> Operation {
+        let value = match self.advertiser.is_none() && self.problems.is_empty() {
+            true => codec::encode_payload(self),
+            false => [WITH_DETAILS, &codec::encode_payload(&(self, &self.advertiser, &self.problems))].concat(),
+        };
+        super::put_with_presence(SCOPE, node_id, value)
     }
 }
 
 /// The operation that marks a presence as one that forwards no mail.
-pub(super) fn put_without_handler(node: &Node) -> Result<Operation> {
-    let mesh_id = node.mesh_id.clone();
-    StoredEngine { mesh_id, has_handler: false, assumes_links: false, services: Vec::new() }.put(&node.id, &[])
+pub(super) fn put_without_handler(node: &Node) -> Operation {
+    StoredEngine { mesh_id: node.mesh_id.clone(), ..StoredEngine::default() }.put(&node.id)
 }
 
 /// A request of a running engine to become present.
@@ -106,6 +170,8 @@ pub struct Start {
     pub links: Links,
     /// Its services.
     pub services: Vec<Service>,
+    /// The caller, if the record is to name it.
+    pub advertiser: Option<Holder>,
 }
 
 impl Start {
@@ -132,8 +198,9 @@ impl Start {
             return Err(Error::Fenced { lock: presence::fence(&node.id, token).lock, token, newest: last.token() });
         }
         let Self { has_handler, assumes_links, process, .. } = *self;
-        let engine = StoredEngine { mesh_id: node.mesh_id.clone(), has_handler, assumes_links, services: Vec::new() };
-        let mut records = vec![engine.put(&node.id, &self.services)?];
+        let engine =
+            StoredEngine { mesh_id: node.mesh_id.clone(), has_handler, assumes_links, ..StoredEngine::default() };
+        let mut records = vec![engine.advertising(&self.services, self.advertiser.as_ref())?.put(&node.id)];
         let reports = self.reports(view, node)?;
         if !reports.is_empty() {
             records.push(links::put(view, node, reports)?);
@@ -188,12 +255,13 @@ fn neighbours(view: &View, node_id: &str) -> Result<Vec<String>> {
 }
 
 /// Replaces the services of a node. Errors: `InvalidArgument`; `NotFound`; `Fenced`; `Refused` if it is not a running engine.
-pub fn advertise(view: &View, reporter: &Reporter, services: &[Service]) -> Result<Write> {
+pub fn advertise(view: &View, reporter: &Reporter, services: &[Service], advertiser: Option<&Holder>) -> Result<Write> {
     let node = reporter.check(view)?;
     let presence = super::find(view, &node.id)?.ok_or_else(|| reporter.not_present())?;
     let refusal = || Error::Refused(format!("node {} cannot advertise services: join it with StartEngine", node.name));
     let engine = StoredEngine::read(view, &node.id)?.ok_or_else(refusal)?;
-    Ok(Write::guarded(vec![super::guard(&node.id, presence.token)], vec![engine.put(&node.id, services)?]))
+    let put = engine.advertising(services, advertiser)?.put(&node.id);
+    Ok(Write::guarded(vec![super::guard(&node.id, presence.token)], vec![put]))
 }
 
 /// The revision at which each running engine's record was last written. It lets a client that tracks services read only
@@ -262,10 +330,19 @@ mod tests {
 
     #[test]
     fn an_engine_has_exactly_these_bytes() {
-        let engine =
-            StoredEngine { mesh_id: "m".into(), has_handler: true, assumes_links: false, services: Vec::new() };
-        let Ok(Operation::Put { key, put }) = engine.put("n", &[Service::new("s").port(80).tag("t")]) else { panic!() };
+        let engine = StoredEngine { mesh_id: "m".into(), has_handler: true, ..StoredEngine::default() };
+        let services = [Service::new("s").port(80).tag("t")];
+        let Operation::Put { key, put } = engine.clone().advertising(&services, None).unwrap().put("n") else {
+            panic!()
+        };
         assert_eq!(key.as_bytes().as_ref(), b"\x59\0\0\0\0n");
         assert_eq!(put.value.as_ref(), b"\x01m\x01\0\x01\x01s\x50\x01\x01t\x01");
+
+        let holder = Holder::new(&"person/a".parse().unwrap(), &["r".to_owned()].into());
+        let problems = [("s".into(), Problem::Withheld)].into();
+        let detailed = StoredEngine { problems, ..engine }.advertising(&services, Some(&holder)).unwrap();
+        let Operation::Put { put, .. } = detailed.put("n") else { panic!() };
+        let expected = b"\xFF\x01m\x01\0\x01\x01s\x50\x01\x01t\x01\x01\x08person/a\x01\x01r\x01\x01s\x01";
+        assert_eq!(put.value.as_ref(), expected);
     }
 }

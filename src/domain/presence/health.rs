@@ -1,10 +1,13 @@
 //! Computes the observed health of a mesh and of each of its nodes.
 
+use std::collections::BTreeMap;
+
 use meshstore_api::{
     Result,
     model::{
-        health::{MeshHealth, NodeHealth, NodeState},
+        health::{MeshHealth, NodeHealth, NodeState, ServiceHealth},
         presence::DRAINED,
+        service::Selector,
         topology::Node,
     },
 };
@@ -13,6 +16,7 @@ use meshstore_core::View;
 use super::{
     damping::Flaps,
     engine::StoredEngine,
+    instances,
     last_presence::{End, LastPresence},
     meshes::Mesh,
 };
@@ -34,7 +38,8 @@ impl Observer {
         let mut nodes: Vec<_> =
             mesh.graph.nodes.values().map(|node| self.node(view, mesh, node)).collect::<Result<_>>()?;
         nodes.sort_by(|a, b| a.node_name.cmp(&b.node_name));
-        Ok(MeshHealth::assess(&mesh.graph, nodes))
+        let services = services(view, &mesh.id, &nodes)?;
+        Ok(MeshHealth::assess(&mesh.graph, nodes, services))
     }
 
     fn node(&self, view: &View, mesh: &Mesh, node: &Node) -> Result<NodeHealth> {
@@ -69,4 +74,36 @@ impl Observer {
             None => (NodeState::Failed, self.wall_ms),
         })
     }
+}
+
+/// The services that nodes advertise, and the selectors for which there is mail.
+fn services(view: &View, mesh_id: &str, nodes: &[NodeHealth]) -> Result<Vec<ServiceHealth>> {
+    let mut by_name: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    for node in nodes {
+        node.services.iter().for_each(|service| by_name.entry(&service.name).or_default().push((node, service)));
+    }
+    let mut addresses = instances::filled_mailboxes(view, mesh_id)?;
+    addresses.extend(by_name.keys().map(|name| Selector { name, tag: None }.mailbox(mesh_id)));
+    addresses.sort_unstable();
+    addresses.dedup();
+    let mut services = Vec::new();
+    for address in &addresses {
+        let Some((_, selector)) = Selector::of_mailbox(address) else { continue };
+        let mut health = ServiceHealth {
+            name: selector.to_string(),
+            address: address.clone(),
+            instances: 0,
+            ready: 0,
+            degraded: 0,
+            backlog: Some(status::backlog(view, address)?),
+        };
+        let named = by_name.get(selector.name).into_iter().flatten();
+        for (node, service) in named.filter(|(_, service)| selector.matches(service)) {
+            health.instances += 1;
+            health.ready += u32::from(service.ready && !node.drained);
+            health.degraded += u32::from(!service.problem.is_empty());
+        }
+        services.push(health);
+    }
+    Ok(services)
 }

@@ -15,7 +15,7 @@ use meshstore_api::{
         ScopeId, kind,
         paths::{HopTable, RoutingTable},
         presence::{DRAINED, Graph},
-        service::Service,
+        service::{Selector, Service},
         topology::{Item, ItemKind, Node},
         transaction::Compare,
     },
@@ -26,7 +26,7 @@ use meshstore_store::codec::Kind;
 use super::{
     StoredPresence,
     engine::{self, StoredEngine},
-    for_each_record, links,
+    for_each_record, instances, links,
 };
 use crate::{
     Write,
@@ -60,6 +60,7 @@ pub struct Meshes {
 /// One mesh.
 #[derive(Default)]
 pub struct Mesh {
+    pub(super) id: String,
     /// Its name.
     pub name: String,
     pub(super) graph: Graph,
@@ -70,7 +71,12 @@ pub struct Mesh {
     all_hops: OnceLock<HopTable>,
     /// Cached routing tables, by the name of the source node.
     routes: Mutex<HashMap<String, Arc<RoutingTable>>>,
+    /// Cached instances, by the id of the sender and the selector.
+    ranks: Mutex<HashMap<(Option<String>, String), Arc<Ranks>>>,
 }
+
+/// The instances of a service, by the ids of their nodes. Each has the number of shorter distances at which there are others.
+type Ranks = BTreeMap<String, u32>;
 
 impl Meshes {
     /// Reads all meshes in one pass.
@@ -118,7 +124,7 @@ impl Meshes {
     }
 
     fn entry(&mut self, mesh_id: &str) -> &mut Mesh {
-        self.by_id.entry(mesh_id.into()).or_default()
+        self.by_id.entry(mesh_id.into()).or_insert_with(|| Mesh { id: mesh_id.into(), ..Mesh::default() })
     }
 
     /// The revision at which they were read.
@@ -169,21 +175,39 @@ impl Meshes {
         Ok(NextHop::NoPath)
     }
 
-    /// The name of the node that gets a message for a service. For a sender outside of the mesh, all instances are equally near.
+    /// The instances that take the mail in a service's mailbox and that a sender can reach, with their mesh. For a sender outside of
+    /// the mesh, all are equally near.
+    fn instances(&self, view: &View, mailbox: &str, sender: &str) -> Result<Option<(&Mesh, Arc<Ranks>)>> {
+        let Some((mesh_id, selector)) = Selector::of_mailbox(mailbox) else { return Ok(None) };
+        let Some(mesh) = self.get(mesh_id) else { return Ok(None) };
+        let sender = owners::at(view, sender)?.and_then(|sender| mesh.graph.nodes.get(&sender.node_id));
+        Ok(Some((mesh, mesh.ranks(sender, selector))))
+    }
+
+    /// Whether a sender can reach an instance that takes the mail in a service's mailbox.
+    pub fn has_instance(&self, view: &View, mailbox: &str, sender: &str) -> Result<bool> {
+        Ok(self.instances(view, mailbox, sender)?.is_some_and(|(_, ranks)| !ranks.is_empty()))
+    }
+
+    /// At how many different distances from a sender there are instances that are nearer than the one at an address.
+    pub fn rank(&self, view: &View, mailbox: &str, instance: &str, sender: &str) -> Result<u32> {
+        let Some((_, ranks)) = self.instances(view, mailbox, sender)? else { return Ok(0) };
+        let own = owners::at(view, instance)?.and_then(|instance| ranks.get(&instance.node_id));
+        Ok(own.copied().unwrap_or_else(|| ranks.values().max().map_or(0, |last| last + 1)))
+    }
+
+    /// The name of one of the nearest instances. Below the feature level 27 its own mailbox gets the message, since an older leader
+    /// would deliver nothing from that of the service.
     ///
     /// Errors: `InvalidArgument` without a mesh; `NotFound`.
     pub fn resolve(&self, view: &View, lookup: ServiceLookup<'_>) -> Result<String> {
-        let ServiceLookup { mesh: mesh_name, sender, service, hash } = lookup;
-        if mesh_name.is_empty() {
-            return Err(Error::invalid("service", service, "needs a mesh: send the message from an engine"));
-        }
-        let mesh = owners::mesh_of(view, sender, mesh_name)?.and_then(|mesh| self.get(&mesh.id));
-        let sender = read::node_at(view, sender)?.map(|node| node.value);
-        let nearest = mesh.map(|mesh| mesh.nearest_handlers(sender.as_ref(), service)).unwrap_or_default();
-        let chosen = hash.checked_rem(nearest.len() as u64).and_then(|position| nearest.get(position as usize));
-        chosen
-            .map(|node| node.name.clone())
-            .ok_or_else(|| Error::NotFound { kind: kind::SERVICE, name: service.into() })
+        let missing = || Error::NotFound { kind: kind::SERVICE, name: lookup.service.into() };
+        let mailbox = instances::mailbox_for(view, lookup)?;
+        let (mesh, ranks) = self.instances(view, &mailbox, lookup.sender)?.ok_or_else(missing)?;
+        let nearest: Vec<_> =
+            ranks.iter().filter(|(_, rank)| **rank == 0).filter_map(|(id, _)| mesh.graph.nodes.get(id)).collect();
+        let chosen = lookup.hash.checked_rem(nearest.len() as u64).and_then(|position| nearest.get(position as usize));
+        chosen.map(|node| node.name.clone()).ok_or_else(missing)
     }
 }
 
@@ -247,20 +271,30 @@ impl Mesh {
         routes
     }
 
-    /// The nodes with a handler for a service that are nearest to a sender.
-    fn nearest_handlers(&self, sender: Option<&Node>, service: &str) -> Vec<&Node> {
-        let routes =
-            sender.filter(|node| self.graph.nodes.contains_key(&node.id)).map(|node| self.routes_from(&node.name));
+    /// The nodes with a handler for a service that a sender can reach.
+    fn ranks(&self, sender: Option<&Node>, selector: Selector<'_>) -> Arc<Ranks> {
+        let lock = || self.ranks.lock().unwrap_or_else(PoisonError::into_inner);
+        let question = (sender.map(|node| node.id.clone()), selector.to_string());
+        if let Some(ranks) = lock().get(&question) {
+            return Arc::clone(ranks);
+        }
+        let routes = sender.map(|node| self.routes_from(&node.name));
         let mut by_cost: BTreeMap<u64, Vec<&Node>> = BTreeMap::new();
-        for (node, engine) in self.running() {
-            if engine.has_handler
-                && engine.offers(service)
-                && node.status != DRAINED
+        for (node, services) in self.advertised() {
+            if self.forwards(&node.id)
+                && services.iter().any(|service| selector.matches(service))
                 && let Some(cost) = routes.as_ref().map_or(Some(0), |routes| self.hops().cost(routes, &node.name))
             {
                 by_cost.entry(cost).or_default().push(node);
             }
         }
-        by_cost.into_values().next().unwrap_or_default()
+        let ranked = by_cost.into_values().zip(0..);
+        let ranks: Ranks =
+            ranked.flat_map(|(nodes, rank)| nodes.into_iter().map(move |node| (node.id.clone(), rank))).collect();
+        let mut cached = lock();
+        if cached.len() * ranks.len().max(1) > CACHED_ROUTES {
+            cached.clear();
+        }
+        Arc::clone(cached.entry(question).or_insert(Arc::new(ranks)))
     }
 }

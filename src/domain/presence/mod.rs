@@ -15,9 +15,11 @@
 //! record, since a transaction cannot delete a key and create it again.
 
 mod damping;
+pub mod degradation;
 pub mod engine;
 pub mod graph;
 pub mod health;
+pub mod instances;
 pub mod last_presence;
 pub mod links;
 pub mod meshes;
@@ -170,7 +172,7 @@ pub fn join(
     without_handler: bool,
 ) -> Result<(Write, Node)> {
     let node = request.find_node(view)?;
-    let records = Vec::from_iter(without_handler.then(|| engine::put_without_handler(&node.value)).transpose()?);
+    let records = Vec::from_iter(without_handler.then(|| engine::put_without_handler(&node.value)));
     let joiner = Joiner { principal, lease_id, process: Process::default(), records };
     Ok((replace(view, &node, request, joiner)?, node.value))
 }

@@ -5,6 +5,7 @@
 //! | a name of a node of `M` | the node with that address or alias | that node |
 //! | `MESH/NAME` | that node | that node |
 //! | the plain address or alias of another mesh's node | that node | refused |
+//! | `services/MESH/NAME` | that service | that service |
 //! | any other | a plain mailbox | a plain mailbox |
 //!
 //! Every message needs these lookups, so their results are cached until the topology changes.
@@ -17,6 +18,7 @@ use meshstore_api::{
         Key,
         keyspace::{INDEX_MESH_FORMER_NAME, UNIQUE_MESH_NAME, UNIQUE_NODE_ALIAS, UNIQUE_NODE_NAME},
         mail::{qualified_address, request_of},
+        service::{self, Selector},
         topology::{Item, Mesh},
         transaction::Compare,
     },
@@ -121,7 +123,26 @@ pub fn address_for(view: &View, text: &str) -> Result<Option<String>> {
     if text.is_empty() || request_of(text).is_some() {
         return Ok(None);
     }
-    Ok(named(view, text)?.map(|member| member.address().to_owned()).filter(|address| address != text))
+    let address = match service_named(view, text)? {
+        None => named(view, text)?.map(|member| member.address().to_owned()),
+        service => service,
+    };
+    Ok(address.filter(|address| address != text))
+}
+
+/// The address of the service's mailbox that a text names, by that address or as `services/MESH/NAME`.
+fn service_named(view: &View, text: &str) -> Result<Option<String>> {
+    if Selector::of_mailbox(text).is_some() {
+        return Ok(Some(text.into()));
+    }
+    for (mesh, name) in text.strip_prefix(service::PREFIX).into_iter().flat_map(splits) {
+        if let Ok(selector) = Selector::parse(name)
+            && let Some(mesh) = mesh_named(view, mesh)?
+        {
+            return Ok(Some(selector.mailbox(&mesh.id)));
+        }
+    }
+    Ok(None)
 }
 
 pub(crate) fn mesh(view: &View, mesh_id: &str) -> Result<Option<Arc<Mesh>>> {
@@ -220,6 +241,9 @@ pub fn receiver(view: &View, write: &mut Write, mesh: &str, sender: &str, name: 
     let Some(mesh) = (if is_in_mesh { mesh_of(view, sender, mesh)? } else { None }) else {
         return Ok(address_for(view, name)?.unwrap_or_else(|| name.into()));
     };
+    if let Some(service) = service_named(view, name)? {
+        return Ok(service);
+    }
     if let Some(member) = member(view, &mesh, name)? {
         return Ok(member.address().into());
     }
@@ -251,9 +275,11 @@ pub(crate) fn seen_from(view: &View, receiver: &str, address: String) -> Result<
     if address.is_empty() || address.contains('/') {
         return Ok(address);
     }
-    if let Some(reader) = at(view, receiver)?
+    let node = at(view, receiver)?;
+    let service_mesh_id = Selector::of_mailbox(receiver).map(|(mesh_id, _)| mesh_id);
+    if let Some(mesh_id) = service_mesh_id.or(node.as_ref().map(|node| &*node.mesh_id))
         && let Some(holder) = holder(view, &address)?
-        && holder.mesh_id() != reader.mesh_id
+        && holder.mesh_id() != mesh_id
         && let Some(other) = mesh(view, holder.mesh_id())?
     {
         return Ok(qualified_address(&other.name, &address));

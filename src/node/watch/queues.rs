@@ -3,13 +3,16 @@
 //! None of it is needed for safety, which rests on the guards of proposals. It avoids polling, and saves log writes.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, VecDeque},
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
 use bytes::Bytes;
-use meshstore_api::model::Key;
+use meshstore_api::{
+    Result,
+    model::{Key, keyspace::INDEX_MESSAGE_CLAIMED},
+};
 use meshstore_core::{Change, Commit};
 use tokio::{
     sync::{Notify, futures::Notified, oneshot},
@@ -17,6 +20,7 @@ use tokio::{
 };
 
 use super::lock;
+use crate::Node;
 
 /// How long an idle queue is retained after its last consumer.
 const IDLE_RETENTION: Duration = Duration::from_secs(60);
@@ -28,6 +32,8 @@ const CALL_GAP: Duration = Duration::from_secs(1);
 const FAILOVER_GRACE: Duration = Duration::from_secs(4);
 /// The time constant of rates.
 const RATE_WINDOW: Duration = Duration::from_secs(10);
+/// The rate to which that of a single event falls within a minute.
+const MIN_RATE: f64 = 0.000_25;
 
 /// The queues that have consumers, by name.
 #[derive(Default)]
@@ -44,7 +50,18 @@ pub struct Queue {
     called: Notify,
     offer: Mutex<Option<Offer>>,
     activity: Mutex<Activity>,
+    /// The queues whose owners take entries from this one, too. The one whose offer was taken last is at the back.
+    listeners: Mutex<VecDeque<Arc<Self>>>,
 }
+
+/// Keeps the owner of one queue informed of another, until it is dropped.
+pub struct Listener {
+    source: Arc<Queue>,
+    listener: Arc<Queue>,
+}
+
+/// Decides whether an offer holds for a record, given the name of its queue, its key and its value.
+pub type Acceptance = Arc<dyn Fn(&Node, &str, &Key, &Bytes) -> Result<bool> + Send + Sync>;
 
 /// A waiting consumer's claim on the next entry, for the writer that takes it.
 pub struct Offer {
@@ -54,6 +71,8 @@ pub struct Offer {
     pub claim_ms: u64,
     /// Gets the key of the record once the outcome of the write is known. It is dropped if that stays unknown.
     pub written: oneshot::Sender<Key>,
+    /// Set if it also holds for the queues to which its owner [listens](Queue::listen).
+    pub takes_from_others: Option<Acceptance>,
 }
 
 /// Consumption statistics of a queue.
@@ -68,7 +87,15 @@ pub struct Activity {
     /// Acknowledged entries.
     pub acknowledgements: Rate,
     /// The sum of the times from the arrival of an entry to its first delivery, in milliseconds.
-    pub waited_ms: u64,
+    pub waited_ms: Rate,
+    /// Requests that have an outcome.
+    pub requests: Rate,
+    /// Those of them that have failed or timed out.
+    pub failed_requests: Rate,
+    /// The sum of their durations, in milliseconds.
+    pub request_ms: Rate,
+    /// When the engine of its node last asked for entries.
+    demanded_at: Option<Instant>,
     /// When it was last changed.
     updated_at: Option<Instant>,
 }
@@ -91,6 +118,11 @@ impl Rate {
         }
     }
 
+    /// The current mean of a sum, for each of these events per second; `None` if there were none lately.
+    pub fn mean_per(self, events_per_second: f64) -> Option<f64> {
+        (events_per_second > MIN_RATE).then(|| self.per_second() / events_per_second)
+    }
+
     /// The current rate.
     pub fn per_second(self) -> f64 {
         self.at.map_or(0.0, |at| self.per_second * (-at.elapsed().div_duration_f64(RATE_WINDOW)).exp())
@@ -105,9 +137,39 @@ impl Queue {
         activity
     }
 
-    /// Wakes its owner.
+    /// Wakes its owner, and those that listen to it.
     pub fn wake(&self) {
         self.changed.notify_one();
+        lock(&self.listeners).iter().for_each(|listener| listener.changed.notify_one());
+    }
+
+    /// Lets the owner of another queue take entries from this one.
+    pub fn listen(self: &Arc<Self>, listener: &Arc<Self>) -> Listener {
+        lock(&self.listeners).push_back(Arc::clone(listener));
+        Listener { source: Arc::clone(self), listener: Arc::clone(listener) }
+    }
+
+    /// Notes that the engine of its node is asking for entries.
+    pub fn note_demand(&self) {
+        self.activity().demanded_at = Some(Instant::now());
+    }
+
+    /// Takes the offer of the first listener that accepts a record. Listeners take turns.
+    fn take_listeners_offer(&self, accepts: impl Fn(&Acceptance) -> bool) -> Option<Offer> {
+        let listeners = lock(&self.listeners).clone();
+        for (position, listener) in listeners.iter().enumerate() {
+            let acceptance = lock(&listener.offer).as_ref().and_then(|offer| offer.takes_from_others.clone());
+            if acceptance.is_some_and(|acceptance| accepts(&acceptance))
+                && let Some(offer) = lock(&listener.offer).take_if(|offer| offer.takes_from_others.is_some())
+            {
+                let mut listeners = lock(&self.listeners);
+                let passed = (position + 1).min(listeners.len());
+                listeners.rotate_left(passed);
+                listener.changed.notify_one();
+                return Some(offer);
+            }
+        }
+        None
     }
 
     /// Waits until there may be something to take.
@@ -140,6 +202,15 @@ impl Queue {
 
     fn is_recent(&self) -> bool {
         lock(&self.activity).updated_at.is_some_and(|at| at.elapsed() < IDLE_RETENTION)
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        let mut listeners = lock(&self.source.listeners);
+        if let Some(position) = listeners.iter().position(|listener| Arc::ptr_eq(listener, &self.listener)) {
+            listeners.remove(position);
+        }
     }
 }
 
@@ -176,14 +247,26 @@ impl Queues {
         queues.into_iter()
     }
 
-    /// Takes the offer of a queue, if it has one.
-    pub fn take_offer(&self, name: &[u8]) -> Option<Offer> {
-        lock(&self.by_name).get(name)?.replace_offer(None)
+    /// How long ago the engine of a queue's node last asked for entries, if it has lately.
+    pub fn silence(&self, name: &[u8]) -> Option<Duration> {
+        let demanded_at = lock(&self.get(name)?.activity).demanded_at;
+        demanded_at.map(|at| at.elapsed())
     }
 
-    /// Wakes the owner of a queue, if it has one.
+    fn get(&self, name: &[u8]) -> Option<Arc<Queue>> {
+        lock(&self.by_name).get(name).cloned()
+    }
+
+    /// Takes the offer of a queue for a record, or else that of a listener, if there is one.
+    pub fn take_offer(&self, node: &Node, name: &[u8], key: &Key, value: &Bytes) -> Option<Offer> {
+        let queue = self.get(name)?;
+        let accepts = |accepts: &Acceptance| accepts(node, &String::from_utf8_lossy(name), key, value) == Ok(true);
+        queue.replace_offer(None).or_else(|| queue.take_listeners_offer(accepts))
+    }
+
+    /// Wakes the owners that take entries from a queue.
     pub fn wake(&self, name: &[u8]) {
-        if let Some(queue) = lock(&self.by_name).get(name) {
+        if let Some(queue) = self.get(name) {
             queue.wake();
         }
     }
@@ -196,9 +279,10 @@ impl Queues {
             for entry in record.entries.iter().filter(|entry| entry.is_queued()) {
                 // Single messages to one queue have equal keys.
                 if previous_key.replace(&entry.key) != Some(&entry.key)
-                    && let Some(name) = entry.queue()
+                    && let Some(queue) = entry.queue().and_then(|name| self.get(&name))
                 {
-                    self.wake(&name);
+                    // An entry that arrives claimed is nothing for the listeners.
+                    if entry.scope == INDEX_MESSAGE_CLAIMED { queue.changed.notify_one() } else { queue.wake() }
                 }
             }
         }

@@ -325,6 +325,11 @@ impl Permit {
         self.authority.has_tls.then_some(&self.grantee)
     }
 
+    /// The caller, for later checks of its permissions; `None` without authentication.
+    pub(crate) fn holder(&self) -> Option<meshstore_domain::policy::Holder> {
+        self.authenticated().map(|Grantee { principal, roles }| meshstore_domain::policy::Holder::new(principal, roles))
+    }
+
     /// Whether the caller is authenticated.
     pub(crate) fn is_known(&self) -> bool {
         self.grantee.principal.is_known()

@@ -111,9 +111,9 @@ impl Core for Node {
     }
 
     async fn propose(&self, mut request: Request, deadline: Instant) -> Result<Proposed> {
-        let handovers = Handovers::begin(self, &mut request.transaction);
+        let handovers = Handovers::begin(self, &mut request);
         let Receipt { outcome, location } = self.propose_for_receipt(request, deadline).await?;
-        handovers.end(self);
+        handovers.end(self, &outcome);
         Ok(Proposed { outcome, position: Some(location) })
     }
 

@@ -17,12 +17,13 @@ use meshstore_api::{
         mesh::{Message, Page},
         policy::{Resource, Rule, Surface},
         presence::fenced_node,
+        service::{self, Selector},
         session::Attempt,
     },
     proto::{ReadResponse, convert::read_header, lease::fence, v1},
 };
 use meshstore_core::View;
-use meshstore_domain::Write;
+use meshstore_domain::{Write, presence::instances};
 use meshstore_node::Node;
 use meshstore_platform::{executor::Executor, security::Access};
 use tokio::time::Instant;
@@ -224,11 +225,21 @@ impl Call {
     pub(crate) async fn require_message(
         &mut self,
         permission: Permission,
-    ) -> Result<impl Fn(&Message) -> Result<()> + use<>> {
+    ) -> Result<impl Fn(&View, &Message) -> Result<()> + use<>> {
         self.require_any_of(Rule { permission, resource: Resource::all(Surface::Messages) }).await?;
         let permit = self.permit.clone();
-        Ok(move |Message { from, to, .. }: &Message| {
-            permit.as_ref().map_or(Ok(()), |permit| permit.check_message(permission, from, to))
+        Ok(move |view: &View, Message { from, to, .. }: &Message| {
+            let Some(permit) = &permit else { return Ok(()) };
+            let checked = permit.check_message(permission, from, to);
+            // An instance fetches the large content of its service's mail.
+            if checked.is_err()
+                && let Some((mesh_id, Selector { name, .. })) = Selector::of_mailbox(to)
+                && permit.allows(&service::rule(name))
+                && instances::is_present_in(view, mesh_id, |principal| permit.is_of(principal))?
+            {
+                return Ok(());
+            }
+            checked
         })
     }
 

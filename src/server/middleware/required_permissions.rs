@@ -239,13 +239,27 @@ impl RequiredPermissions for Streaming<v1::StoreLargeMessageRequest> {
 // The permissions are checked for each call of the transaction.
 needs!(|_request, _access| vec![]; CommitTransactionRequest BatchRequest);
 
-// Joining also needs the right to renew leases. Without it a caller could replace the node's process, but not stay present itself.
+/// Joining also needs the right to renew leases. Without it a caller could replace the node's process, but not stay present itself.
+fn joining_rules(node: &str) -> [Rule; 2] {
+    let renewing = Rule { permission: Permission::Write, resource: Resource::all(Surface::Leases) };
+    [rule(Permission::Write, Surface::NodeState, node), renewing]
+}
+
+fn advertising_rules(services: &[v1::ServiceInfo]) -> impl Iterator<Item = Rule> {
+    services.iter().map(|service| meshstore_api::model::service::rule(&service.name))
+}
+
+needs!(|request, _access| joining_rules(&request.node).into(); JoinPresenceRequest);
 needs! {
-    |request, _access| vec![
-        rule(Permission::Write, Surface::NodeState, &request.node),
-        Rule { permission: Permission::Write, resource: Resource::all(Surface::Leases) },
-    ];
-    JoinPresenceRequest StartEngineRequest
+    |request, _access| joining_rules(&request.node).into_iter().chain(advertising_rules(&request.services)).collect();
+    StartEngineRequest
+}
+needs! {
+    |request, _access| {
+        let reporting = rule(Permission::Write, Surface::NodeState, &request.node);
+        [reporting].into_iter().chain(advertising_rules(&request.services)).collect()
+    };
+    AdvertiseRequest
 }
 
 // The Raft log contains writes of all surfaces.

@@ -38,6 +38,7 @@ use meshstore_node::Node;
 
 use self::handlers::Handlers;
 pub use self::mailbox::owner::Owners as MailboxOwners;
+pub(crate) use self::presence::ObservedConsumers;
 use crate::{
     backup::Backups,
     execution::{audit::Trail, searches::Searches, transactions::Transactions},
@@ -73,9 +74,8 @@ pub fn handlers(node: &Arc<Node>, state: ServiceState, authorise: Authorise) -> 
     let auditor = Auditor::new(node(), trail);
     let broker = documents::Broker::new(node(), searches(), insight.queries.clone());
     let mut handlers = Handlers::default();
-    let meshes = Arc::default();
-    handlers.mesh(&Arc::new(mesh::Mesh::new(node(), Arc::clone(&meshes))));
-    handlers.mailbox(&Arc::new(mailbox::Mailbox::new(node(), searches(), meshes, mailbox_owners)));
+    handlers.mesh(&Arc::new(mesh::Mesh::new(node(), mailbox_owners.meshes())));
+    handlers.mailbox(&Arc::new(mailbox::Mailbox::new(node(), searches(), mailbox_owners)));
     let storage = kv::Storage::new(node(), transactions.clone(), searches());
     let audits_etcd = etcd.is_audited;
     match audits_etcd {

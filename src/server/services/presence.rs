@@ -24,8 +24,10 @@ use meshstore_api::{
 use meshstore_core::{Interest, View};
 use meshstore_domain::{
     Write, lease,
+    policy::Holder,
     presence::{
         self, Join, Reporter,
+        degradation::Consumers,
         engine::{self, EngineChanges, Start},
         graph,
         health::Observer,
@@ -41,11 +43,13 @@ use tonic::Response;
 use super::{
     handlers::{self, RpcResult},
     lock::operations::wait_deadline_within,
+    mailbox,
     topology::find,
 };
 use crate::{
     execution::{
         self, Decision, DependsOn, blocking,
+        permissions::Permit,
         results::{Keep, change_with_result},
         searches::Searches,
     },
@@ -75,6 +79,11 @@ impl Presence {
         let changes = Arc::new(blocking(|| EngineChanges::read(view))?);
         *lock() = Arc::clone(&changes);
         Ok(changes)
+    }
+
+    /// The caller, if all nodes can read a record that names it.
+    fn advertiser(&self, call: &Call) -> Option<Holder> {
+        call.permit.as_ref().and_then(Permit::holder).filter(|_| mailbox::now(&self.node).is_upgraded)
     }
 
     /// Registers a node as present. `join` builds the write, given the id of a new lease.
@@ -153,6 +162,7 @@ impl handlers::Presence for Presence {
             assumes_links: request.assume_links,
             links: links(request.links)?,
             services: list::try_convert("services", request.services)?,
+            advertiser: self.advertiser(&call),
         };
         let principal = call.principal.clone();
         let join = |view: &View, lease_id| start.decide(view, &principal, lease_id, self.node.wall_ms());
@@ -164,7 +174,12 @@ impl handlers::Presence for Presence {
             Call::open_addressed(&self.node, request).await?;
         let reporter = Reporter { node, token };
         let services = list::try_convert("services", services)?;
-        call.change(&self.node, attempt, |view| engine::advertise(view, &reporter, &services)).await
+        let advertiser = self.advertiser(&call);
+        let advertise = |view: &View| engine::advertise(view, &reporter, &services, advertiser.as_ref());
+        let response = call.change(&self.node, attempt, advertise).await;
+        // The engine's waiting call must follow its new services.
+        self.node.watches().queues().wake(reporter.node.as_bytes());
+        response
     }
 
     async fn report_links(
@@ -222,10 +237,11 @@ impl handlers::Presence for Presence {
             observer.health(view, Meshes::read(view)?.get(mesh.value.id()).unwrap_or(&Mesh::default()))
         };
         let (header, mut health) = call.scan(&self.node, &self.searches, read, show).await?;
-        for node in &mut health.nodes {
-            let needed =
-                Rule { permission: Permission::Read, resource: Resource::one(Surface::Messages, &node.address) };
-            node.backlog.take_if(|_| permit.as_ref().is_some_and(|permit| !permit.allows(&needed)));
+        let of_nodes = health.nodes.iter_mut().map(|node| (&node.address, &mut node.backlog));
+        let of_services = health.services.iter_mut().map(|service| (&service.address, &mut service.backlog));
+        for (address, backlog) in of_nodes.chain(of_services) {
+            let needed = Rule { permission: Permission::Read, resource: Resource::one(Surface::Messages, address) };
+            backlog.take_if(|_| permit.as_ref().is_some_and(|permit| !permit.allows(&needed)));
         }
         Ok(Response::new(ReadResponse::with_header(header, health)))
     }
@@ -251,6 +267,19 @@ impl handlers::Presence for Presence {
         let options = request.options()?;
         let paths = |view: &View| -> Result<_> { graph::paths(view, &request.from, &request.to, &options) };
         call.read(&self.node, request.read, None, paths).await
+    }
+}
+
+/// What a leader sees of the engines that consume from it.
+pub(crate) struct ObservedConsumers(pub(crate) Node);
+
+impl Consumers for ObservedConsumers {
+    fn silence(&self, mailbox: &str) -> Option<Duration> {
+        self.0.watches().queues().silence(mailbox.as_bytes())
+    }
+
+    fn is_upgraded(&self) -> bool {
+        mailbox::now(&self.0).is_upgraded
     }
 }
 

@@ -5,6 +5,7 @@ mod health;
 mod owners;
 mod requests;
 mod routing;
+mod services;
 mod succession;
 mod traces;
 

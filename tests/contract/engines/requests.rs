@@ -1,4 +1,4 @@
-//! Requests, and mail for services.
+//! Requests.
 
 use std::collections::BTreeSet;
 
@@ -17,11 +17,6 @@ use tokio::time::{sleep, timeout};
 
 use super::{HOUR, MINUTE, Running, SECOND, SQUARE, with_mesh};
 use crate::contract::harness::wire_of;
-
-async fn advertise(running: &Running, ready: bool) {
-    running.engine.advertise(Service::new("billing").ready(ready)).unwrap();
-    running.engine.ready().await.unwrap();
-}
 
 #[test]
 fn a_reply_is_one_transaction_with_the_acknowledgement_or_the_request_times_out() {
@@ -227,52 +222,4 @@ async fn a_panic_of_the_handler_is_a_failure() {
     };
     tokio::join!(runner.run(|_| async { panic!("on purpose") }), request).0.unwrap();
     nodes.discard().await;
-}
-
-#[test]
-fn the_store_and_resolve_agree_on_the_nearest_instances() {
-    with_mesh(SQUARE, async |lab| {
-        let [a, b, c, d] = lab.start_all(["a", "b", "c", "d"]).await;
-        let assert_instances = async |resolved: &str, serving: &str| {
-            sleep(SECOND).await;
-            let instances = a.engine.resolve("billing").await.unwrap().instances;
-            assert_eq!(instances.into_iter().map(|instance| instance.node).collect::<String>(), resolved);
-            let mut responders = BTreeSet::new();
-            for _ in 0..32 {
-                responders
-                    .extend(a.engine.request(Recipient::service("billing"), "", MINUTE).await.map(|reply| reply.from));
-            }
-            assert_eq!(responders.into_iter().collect::<String>(), serving);
-        };
-        for running in [&d, &c, &b] {
-            advertise(running, true).await;
-        }
-        assert_instances("bcd", "bc").await;
-        lab.set_status("b", DRAINED).await;
-        assert_instances("cd", "c").await;
-        advertise(&c, false).await;
-        assert_instances("d", "d").await;
-        c.engine.report_link("d", Link::down()).unwrap();
-        assert_instances("", "").await;
-        advertise(&a, true).await;
-        assert_instances("a", "a").await;
-    });
-}
-
-#[test]
-fn dedup_and_ordering_keys_apply_across_the_instances_of_a_service() {
-    with_mesh(SQUARE, async |lab| {
-        let [a, b, c] = lab.start_all(["a", "b", "c"]).await;
-        advertise(&b, true).await;
-        advertise(&c, true).await;
-        let mailbox = a.engine.mailbox().await.unwrap();
-        for number in 0..20 {
-            let mail = Mail::for_service("a", "billing", "");
-            assert_eq!(mailbox.send_mail(mail.clone().with_dedup_key("once")).await.unwrap().duplicate, number > 0);
-            mailbox.send_mail(mail.with_ordering_key("customer")).await.unwrap();
-        }
-        sleep(30 * SECOND).await;
-        let counts = [b.handled.len(), c.handled.len()];
-        assert!(matches!(counts, [21, 0] | [20, 1] | [1, 20] | [0, 21]), "{counts:?}");
-    });
 }

@@ -19,7 +19,7 @@ pub enum Health {
     Down,
     /// Some present nodes cannot reach each other.
     Split,
-    /// A node is absent, or a link is down.
+    /// A node is absent, a link is down, or an instance of a service is degraded.
     Degraded,
     /// None of the above.
     Healthy,
@@ -106,6 +106,23 @@ pub struct NodeHealth {
     pub backlog: Option<Backlog>,
 }
 
+/// What is observed about a service, or about its instances with one tag.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServiceHealth {
+    /// `NAME`, or `TAG.NAME`.
+    pub name: String,
+    /// The name of its mailbox.
+    pub address: String,
+    /// The instances that are advertised.
+    pub instances: u32,
+    /// How many of them are in use: they are ready, not withheld, and not on drained nodes.
+    pub ready: u32,
+    /// How many of them are degraded.
+    pub degraded: u32,
+    /// `None` if the caller may not read its mailbox.
+    pub backlog: Option<Backlog>,
+}
+
 /// What is observed about a mesh.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MeshHealth {
@@ -117,11 +134,13 @@ pub struct MeshHealth {
     pub links_down: u32,
     /// The nodes, sorted by name.
     pub nodes: Vec<NodeHealth>,
+    /// The services that are advertised or have mail, sorted by name.
+    pub services: Vec<ServiceHealth>,
 }
 
 impl MeshHealth {
-    /// Assesses a mesh by its graph and its nodes.
-    pub fn assess(graph: &Graph, nodes: Vec<NodeHealth>) -> Self {
+    /// Assesses a mesh by its graph, its nodes and its services.
+    pub fn assess(graph: &Graph, nodes: Vec<NodeHealth>, services: Vec<ServiceHealth>) -> Self {
         let positions: BTreeMap<&String, (usize, &Node)> =
             graph.nodes.iter().enumerate().map(|(position, (id, node))| (id, (position, node))).collect();
         let is_in_service = |node: &Node| node.status != DRAINED && graph.presences.contains_key(&node.id);
@@ -152,11 +171,14 @@ impl MeshHealth {
             Health::Down
         } else if partitions > count_groups(&configured) {
             Health::Split
-        } else if links_down > 0 || nodes.iter().any(|node| node.state != NodeState::Present && !node.drained) {
+        } else if links_down > 0
+            || nodes.iter().any(|node| node.state != NodeState::Present && !node.drained)
+            || services.iter().any(|service| service.degraded > 0)
+        {
             Health::Degraded
         } else {
             Health::Healthy
         };
-        Self { health, partitions: u32::try_from(partitions).unwrap_or(u32::MAX), links_down, nodes }
+        Self { health, partitions: u32::try_from(partitions).unwrap_or(u32::MAX), links_down, nodes, services }
     }
 }

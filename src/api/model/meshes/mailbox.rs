@@ -180,6 +180,12 @@ pub struct MailboxActivity {
     pub acknowledgements_per_second: f64,
     /// Deliveries of messages that were delivered before.
     pub redeliveries_per_second: f64,
+    /// Requests that have failed or timed out.
+    pub failed_requests_per_second: f64,
+    /// The mean time from the arrival of a message to its first delivery, in milliseconds; `None` if there was none.
+    pub wait_ms: Option<f64>,
+    /// The mean time from a request to its outcome, in milliseconds; `None` if there was none.
+    pub reply_ms: Option<f64>,
 }
 
 /// What the store knows of a message, or of the copies of a publication.

@@ -1,6 +1,19 @@
 //! The services that the nodes of a mesh advertise.
 
-use crate::{Error, Result, limits};
+use std::fmt;
+
+use crate::{
+    Error, Result, limits,
+    model::{
+        document::Permission,
+        policy::{Resource, Rule, Surface},
+    },
+};
+
+/// Begins the name of a service's mailbox, and the name of a service in a rule.
+pub const PREFIX: &str = "services/";
+/// The length of a mesh's id.
+const MESH_ID_BYTES: usize = 31;
 
 /// A service that a node offers for as long as it is present.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,12 +27,14 @@ pub struct Service {
     pub tags: Vec<String>,
     /// A service that is not ready is shown to operators, but never resolved.
     pub ready: bool,
+    /// Why the store considers this instance degraded; empty if it does not. It is ignored when you advertise.
+    pub problem: String,
 }
 
 impl Service {
     /// A service that is ready, and has neither a port nor tags.
     pub fn new(name: impl Into<String>) -> Self {
-        Self { name: name.into(), port: 0, tags: Vec::new(), ready: true }
+        Self { name: name.into(), port: 0, tags: Vec::new(), ready: true, problem: String::new() }
     }
 
     /// Sets the port.
@@ -39,6 +54,12 @@ impl Service {
     #[must_use]
     pub fn ready(self, ready: bool) -> Self {
         Self { ready, ..self }
+    }
+
+    /// All that a caller can ask for to get this instance.
+    pub fn selectors(&self) -> impl Iterator<Item = Selector<'_>> {
+        let tags = [None].into_iter().chain(self.tags.iter().map(|tag| Some(tag.as_str())));
+        tags.map(|tag| Selector { name: &self.name, tag })
     }
 }
 
@@ -70,6 +91,37 @@ impl<'a> Selector<'a> {
     pub fn matches(&self, service: &Service) -> bool {
         service.name == self.name && self.tag.is_none_or(|tag| service.tags.iter().any(|other| other == tag))
     }
+
+    /// The address of the mailbox in which the mail for these instances of a mesh waits. It has the mesh's id, so no rename moves mail.
+    pub fn mailbox(&self, mesh_id: &str) -> String {
+        format!("{}{self}", mailbox_prefix(mesh_id))
+    }
+
+    /// The id of the mesh and the selector to which a mailbox belongs; `None` if it is not that of a service.
+    pub fn of_mailbox(address: &'a str) -> Option<(&'a str, Self)> {
+        let (mesh_id, rest) = address.strip_prefix(PREFIX)?.split_at_checked(MESH_ID_BYTES)?;
+        let selector = Self::parse(rest.strip_prefix('/')?).ok()?;
+        mesh_id.starts_with("mesh_").then_some((mesh_id, selector))
+    }
+}
+
+impl fmt::Display for Selector<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.tag {
+            Some(tag) => write!(f, "{tag}.{}", self.name),
+            None => f.write_str(self.name),
+        }
+    }
+}
+
+/// What the addresses of the mailboxes of a mesh's services begin with.
+pub fn mailbox_prefix(mesh_id: &str) -> String {
+    format!("{PREFIX}{mesh_id}/")
+}
+
+/// The rule that an engine needs to advertise a service in its mesh, and to get its mail.
+pub fn rule(name: &str) -> Rule {
+    Rule { permission: Permission::Write, resource: Resource::one(Surface::Messages, &format!("{PREFIX}{name}")) }
 }
 
 /// All services of a node.

@@ -175,8 +175,11 @@ impl Resource {
         self.surface == Some(surface) && !self.name.is_empty()
     }
 
-    fn names_subjects(&self) -> bool {
-        self.surface == Some(Surface::Messages) && self.name.starts_with(SUBJECT_PREFIX)
+    /// The prefix by which it names subjects or services, which a rule for other mailboxes does not cover.
+    fn reserved_prefix(&self) -> Option<&'static str> {
+        let prefix =
+            [SUBJECT_PREFIX, crate::model::service::PREFIX].into_iter().find(|prefix| self.name.starts_with(prefix));
+        prefix.filter(|_| self.surface == Some(Surface::Messages))
     }
 
     /// Whether `other` is part of this resource.
@@ -187,7 +190,7 @@ impl Resource {
             _ if self.key_range.is_some() => other
                 .key_range()
                 .is_some_and(|keys| keys.is_covered_by(self.key_range_for(other).into_iter().collect())),
-            _ if self.is_part_of(Surface::Messages) && self.names_subjects() != other.names_subjects() => false,
+            _ if self.is_part_of(Surface::Messages) && self.reserved_prefix() != other.reserved_prefix() => false,
             // Whoever grants a rule with a placeholder must hold it for every name that may be filled in.
             _ if self.is_prefix => {
                 other.name.split_once(OWN_NAME).map_or(&*other.name, |(fixed, _)| fixed).starts_with(&self.name)
@@ -261,15 +264,15 @@ impl Rule {
     }
 
     /// This rule as it applies to a principal: with its name in place of `{name}`. `None` if the principal has no name, or if
-    /// the name would turn a rule for mailboxes into one for subjects.
+    /// the name would turn a rule for mailboxes into one for subjects or services.
     pub fn held_by(mut self, principal: &Principal) -> Option<Self> {
         if !self.resource.name.contains(OWN_NAME) {
             return Some(self);
         }
         let (Principal::Service(name) | Principal::Person(name)) = principal else { return None };
-        let named_subjects = self.resource.names_subjects();
+        let prefix = self.resource.reserved_prefix();
         self.resource.name = self.resource.name.replace(OWN_NAME, name);
-        (self.resource.names_subjects() == named_subjects).then_some(self)
+        (self.resource.reserved_prefix() == prefix).then_some(self)
     }
 
     /// Whether the rules in `held` permit everything that this rule requires. Several key ranges may cover it jointly.

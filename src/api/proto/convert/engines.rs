@@ -7,23 +7,23 @@ use super::{
 use crate::{
     Error, Result,
     model::{
-        health::{Backlog, Health, MeshHealth, NodeHealth, NodeState},
+        health::{Backlog, Health, MeshHealth, NodeHealth, NodeState, ServiceHealth},
         service::{ChangedServices, NodeServices, Service},
     },
 };
 
 impl From<Service> for v1::ServiceInfo {
-    fn from(Service { name, port, tags, ready }: Service) -> Self {
-        Self { name, port: port.into(), tags, ready }
+    fn from(Service { name, port, tags, ready, problem }: Service) -> Self {
+        Self { name, port: port.into(), tags, ready, problem }
     }
 }
 
 impl TryFrom<v1::ServiceInfo> for Service {
     type Error = Error;
 
-    fn try_from(v1::ServiceInfo { name, port, tags, ready }: v1::ServiceInfo) -> Result<Self> {
+    fn try_from(v1::ServiceInfo { name, port, tags, ready, problem }: v1::ServiceInfo) -> Result<Self> {
         let port = port.try_into().map_err(|_| Error::invalid("port", port.to_string(), "must be at most 65535"))?;
-        Ok(Self { name, port, tags, ready })
+        Ok(Self { name, port, tags, ready, problem })
     }
 }
 
@@ -82,19 +82,38 @@ impl TryFrom<v1::NodeHealth> for NodeHealth {
     }
 }
 
+impl From<ServiceHealth> for v1::ServiceHealth {
+    fn from(ServiceHealth { name, address, instances, ready, degraded, backlog }: ServiceHealth) -> Self {
+        Self { name, address, instances, ready, degraded, backlog: backlog.map(Into::into) }
+    }
+}
+
+impl From<v1::ServiceHealth> for ServiceHealth {
+    fn from(v1::ServiceHealth { name, address, instances, ready, degraded, backlog }: v1::ServiceHealth) -> Self {
+        Self { name, address, instances, ready, degraded, backlog: backlog.map(Into::into) }
+    }
+}
+
 read_response!(ShowMeshHealthResponse, MeshHealth, |mesh| Self {
     health: show_mesh_health_response::Health::from(mesh.health).into(),
     partitions: mesh.partitions,
     links_down: mesh.links_down,
     nodes: list::convert(mesh.nodes),
+    services: list::convert(mesh.services),
 });
 
 impl TryFrom<v1::ShowMeshHealthResponse> for MeshHealth {
     type Error = Error;
 
     fn try_from(response: v1::ShowMeshHealthResponse) -> Result<Self> {
-        let v1::ShowMeshHealthResponse { header: _, health, partitions, links_down, nodes } = response;
+        let v1::ShowMeshHealthResponse { header: _, health, partitions, links_down, nodes, services } = response;
         let health = expected("health", Health::from_wire(health))?;
-        Ok(Self { health, partitions, links_down, nodes: list::try_convert("nodes", nodes)? })
+        Ok(Self {
+            health,
+            partitions,
+            links_down,
+            nodes: list::try_convert("nodes", nodes)?,
+            services: list::convert(services),
+        })
     }
 }

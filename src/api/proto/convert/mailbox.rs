@@ -16,6 +16,7 @@ convert_struct!(Claim <=> Claim { id, token });
 convert_struct!(DiscardedMail <=> DiscardedMail { dropped, expired, missed });
 convert_struct!(MailboxActivity <=> MailboxActivity {
     mailbox, consumers, deliveries_per_second, acknowledgements_per_second, redeliveries_per_second,
+    failed_requests_per_second, wait_ms, reply_ms,
 });
 try_convert_struct!(MailboxTotals <=> MailboxTotals {
     mailboxes, ready, claimed, delayed, dead_letters, max_depth, oldest_age_ms, partial, discarded via present,

@@ -1,8 +1,12 @@
 //! `meshstore mesh status`: the observed health of a mesh.
 
-use meshstore_api::model::{
-    health::{Backlog, Health, MeshHealth, NodeHealth, NodeState},
-    service::Service,
+use meshstore_api::{
+    Error,
+    model::{
+        health::{Backlog, Health, MeshHealth, NodeHealth, NodeState, ServiceHealth},
+        mailbox::MailboxActivity,
+        service::{self, Service},
+    },
 };
 use meshstore_client::{
     presence::{DRAINED, Graph, Link},
@@ -14,14 +18,23 @@ use super::presence::{links_json, milliseconds, presence_json};
 use crate::{failure::Failure, output, session::Session};
 
 pub(super) async fn show(session: &Session, mesh: &str) -> Result<(), Failure> {
-    let topology = session.reader()?.topology();
-    let status = MeshStatus { graph: topology.graph(mesh).await?, health: topology.health(mesh).await? };
+    let client = session.reader()?;
+    let (graph, health) = (client.topology().graph(mesh).await?, client.topology().health(mesh).await?);
+    // A caller that may not see the backlogs may not see the traffic, either.
+    let activity = match health.services.iter().any(|service| service.backlog.is_some()) {
+        true => client.mailboxes().activity(&service::mailbox_prefix(&graph.mesh_id)).await,
+        false => Ok(Vec::new()),
+    };
+    // The rest can be shown by any node, also without a leader.
+    let activity = activity.or_else(|error: Error| if error.is_retryable() { Ok(Vec::new()) } else { Err(error) })?;
+    let status = MeshStatus { graph, health, activity };
     session.out.print(&status_json(&status), || status_text(&status))
 }
 
 struct MeshStatus {
     graph: Graph,
     health: MeshHealth,
+    activity: Vec<MailboxActivity>,
 }
 
 impl MeshStatus {
@@ -34,6 +47,14 @@ impl MeshStatus {
     fn absence(&self, node: &Node) -> Option<&NodeHealth> {
         let health = self.of(node).filter(|_| !self.graph.presences.contains_key(&node.id));
         health.filter(|health| !matches!(health.state, NodeState::Present | NodeState::Absent))
+    }
+
+    /// The errors per second of a service, and its mean wait and reply times in milliseconds.
+    fn traffic(&self, service: &ServiceHealth) -> [Option<f64>; 3] {
+        let activity = self.activity.iter().find(|activity| activity.mailbox == service.address);
+        activity.map_or([None; 3], |seen| {
+            [Some(seen.failed_requests_per_second + seen.redeliveries_per_second), seen.wait_ms, seen.reply_ms]
+        })
     }
 
     fn is_damped(&self, a: &Node, b: &Node) -> bool {
@@ -76,7 +97,7 @@ fn nodes_by_name(graph: &Graph) -> Vec<&Node> {
 }
 
 fn status_json(status: &MeshStatus) -> Value {
-    let MeshStatus { graph, health } = status;
+    let MeshStatus { graph, health, .. } = status;
     let node = |node: &Node| {
         json!({
             "node_id": node.id, "node_name": node.name, "drained": node.status == DRAINED,
@@ -94,17 +115,26 @@ fn status_json(status: &MeshStatus) -> Value {
             "damped": status.is_damped(source, target),
         })
     };
+    let service = |service: &ServiceHealth| {
+        let ServiceHealth { name, address, instances, ready, degraded, backlog } = service;
+        let [errors_per_second, wait_ms, reply_ms] = status.traffic(service);
+        json!({
+            "name": name, "address": address, "instances": instances, "ready": ready, "degraded": degraded,
+            "backlog": backlog.map(backlog_json), "errors_per_second": errors_per_second, "wait_ms": wait_ms, "reply_ms": reply_ms,
+        })
+    };
     json!({
         "revision": graph.revision,
         "health": health.health.name(),
         "partitions": health.partitions,
         "nodes": nodes_by_name(graph).into_iter().map(node).collect::<Vec<_>>(),
         "routes": observed_routes(graph).into_iter().map(route).collect::<Vec<_>>(),
+        "services": health.services.iter().map(service).collect::<Vec<_>>(),
     })
 }
 
 fn status_text(status: &MeshStatus) -> String {
-    let MeshStatus { graph, health } = status;
+    let MeshStatus { graph, health, .. } = status;
     let node = |node: &Node| {
         let presence = graph.presences.get(&node.id);
         let state = if presence.is_some() { "up" } else { "down" };
@@ -138,10 +168,37 @@ fn status_text(status: &MeshStatus) -> String {
         let rows = observed_routes(graph).into_iter().map(route);
         text.push_str(&output::table(&["route", "state", "latency ms", "loss"], rows));
     }
+    if !health.services.is_empty() {
+        text.push_str("\n\n");
+        text.push_str(&services_table(status));
+    }
     format!("{text}\n\n{}", summary(health))
 }
 
-fn summary(MeshHealth { health, partitions, links_down, nodes }: &MeshHealth) -> String {
+/// The services, and below them why instances are degraded.
+fn services_table(status: &MeshStatus) -> String {
+    let row = |service: &ServiceHealth| {
+        let mut cells = vec![
+            output::cell(&service.name),
+            format!("{} of {}", service.ready, service.instances),
+            service.backlog.map_or_else(String::new, backlog_text),
+        ];
+        cells
+            .extend(status.traffic(service).map(|value| value.map_or_else(String::new, |value| format!("{value:.1}"))));
+        cells
+    };
+    let columns = ["service", "ready", "mail", "errors/s", "wait ms", "reply ms"];
+    let mut lines = vec![output::table(&columns, status.health.services.iter().map(row))];
+    for node in &status.health.nodes {
+        for Service { name, problem, .. } in node.services.iter().filter(|service| !service.problem.is_empty()) {
+            lines.push(format!("{name} on {} {problem}", output::cell(&node.node_name)));
+        }
+    }
+    lines.dedup();
+    lines.join("\n")
+}
+
+fn summary(MeshHealth { health, partitions, links_down, nodes, .. }: &MeshHealth) -> String {
     let present = nodes.iter().filter(|node| node.state == NodeState::Present).count();
     let mut text = format!("health: {} ({present} of {} nodes present", health.name(), nodes.len());
     if *health == Health::Split {
@@ -150,17 +207,27 @@ fn summary(MeshHealth { health, partitions, links_down, nodes }: &MeshHealth) ->
     if *links_down > 0 {
         text += &format!(", {links_down} {} down", if *links_down == 1 { "link" } else { "links" });
     }
+    let degraded = nodes.iter().flat_map(|node| &node.services).filter(|service| !service.problem.is_empty()).count();
+    if degraded > 0 {
+        text += &format!(", {degraded} {} degraded", if degraded == 1 { "instance" } else { "instances" });
+    }
     text + ")"
 }
 
 fn service_json(service: &Service) -> Value {
-    json!({ "name": service.name, "port": service.port, "tags": service.tags, "ready": service.ready })
+    let problem = Some(&service.problem).filter(|problem| !problem.is_empty());
+    json!({ "name": service.name, "port": service.port, "tags": service.tags, "ready": service.ready, "problem": problem })
 }
 
 fn services_text(health: &NodeHealth) -> String {
-    let text = |Service { name, port, ready, .. }: &Service| {
+    let text = |Service { name, port, ready, problem, .. }: &Service| {
         let port = if *port == 0 { String::new() } else { format!(":{port}") };
-        format!("{name}{port}{}", if *ready { "" } else { " (not ready)" })
+        let state = match (problem.is_empty(), ready) {
+            (false, _) => " (degraded)",
+            (true, false) => " (not ready)",
+            (true, true) => "",
+        };
+        format!("{name}{port}{state}")
     };
     output::cell(&health.services.iter().map(text).collect::<Vec<_>>().join(", "))
 }

@@ -102,7 +102,9 @@ impl Delivery {
         if stored.mod_revision != position {
             return Err(Error::NotFound { kind: kind::CLAIM, name: stored.value.id });
         }
-        self.claimed.stored = stored;
+        // The delivery has the names as this consumer sees them.
+        let message = &mut self.claimed.stored.value;
+        (message.content, message.large) = (stored.value.content, stored.value.large);
         Ok(self)
     }
 

@@ -1,6 +1,9 @@
 //! The queue entry of a message: its state and its delivery metadata.
 
-use std::collections::BTreeSet;
+use std::{
+    cell::OnceCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -340,6 +343,29 @@ pub fn requeued(operations: &[Operation]) -> BTreeSet<Vec<u8>> {
         .filter(|entry| matches!(entry.scope, INDEX_MESSAGE_READY | INDEX_MESSAGE_DELAYED))
         .filter_map(Entry::queue)
         .collect()
+}
+
+/// How many claimed messages a transaction takes out of each mailbox.
+pub fn acknowledged(guards: &[Compare], operations: &[Operation]) -> BTreeMap<Vec<u8>, usize> {
+    let reindexed = OnceCell::new();
+    let stays = |key| {
+        let keys = operations.iter().filter_map(|operation| match operation {
+            Operation::Reindex { key, .. } => Some(key),
+            _ => None,
+        });
+        reindexed.get_or_init(|| keys.collect::<BTreeSet<_>>()).contains(key)
+    };
+    let mut counts = BTreeMap::new();
+    for guard in guards {
+        if let Compare::HasEntry { key, entry } = guard
+            && entry.scope == INDEX_MESSAGE_CLAIMED
+            && !stays(key)
+            && let Some(mailbox) = entry.queue()
+        {
+            *counts.entry(mailbox).or_default() += 1;
+        }
+    }
+    counts
 }
 
 /// Max total size of the index entries of the messages in a batch. A write that changes their states contains these

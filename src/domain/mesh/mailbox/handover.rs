@@ -9,7 +9,7 @@ use bytes::Bytes;
 use meshstore_api::{
     Result, limits,
     model::{
-        Entry, Key,
+        Entry, Key, Record,
         keyspace::{INDEX_MESSAGE_CLAIMED, INDEX_MESSAGE_READY},
         transaction::Operation,
     },
@@ -20,9 +20,9 @@ use super::{
     Now,
     entry::{self, Deliveries, IndexKey, QueuedMessage},
     expiry, ordering,
-    receive::Claiming,
-    settings,
+    receive::{self, Claiming},
 };
+use crate::mesh::message::record::MessageRecord;
 
 /// A larger transaction hands nothing over, since the claims could take it past its size limit.
 const MAX_OPERATIONS: usize = 256;
@@ -32,6 +32,8 @@ const MAX_VALUE_BYTES: usize = 2 * limits::VALUE_BYTES;
 pub struct Arrival<'a> {
     /// The key of the message.
     pub key: &'a Key,
+    /// Its record's value.
+    pub value: &'a Bytes,
     entry: &'a mut Entry,
 }
 
@@ -47,7 +49,7 @@ pub fn arrivals(operations: &mut [Operation]) -> impl Iterator<Item = (Vec<u8>, 
             && let Some(mailbox) = entry.queue()
         {
             let is_new = entry.scope == INDEX_MESSAGE_READY && entry.payload.is_empty();
-            let arrival = is_new.then_some(Arrival { key, entry });
+            let arrival = is_new.then_some(Arrival { key, value: &put.value, entry });
             by_mailbox.entry(mailbox).and_modify(|earlier| *earlier = None).or_insert(arrival);
         }
     }
@@ -72,9 +74,17 @@ impl Claiming<'_> {
         if claims + self.reserved.len() as u64 >= limits::MAILBOX_CLAIMS as u64 {
             return Ok(None);
         }
-        let claim_ms = settings::claim_ms(&settings::effective(view, &self.request.mailbox)?, self.request.claim_ms)?;
-        Ok(Some((self.claim_after(&Deliveries::default()).encode(), claim_ms)))
+        Ok(Some((self.claim_after(&Deliveries::default()).encode(), receive::claim_ms(view, self.request)?)))
     }
+}
+
+/// The sender of a message that is about to arrive in a mailbox; `None` if others wait there, or it has no capacity for another claim.
+pub fn sender_if_next(view: &View, mailbox: &str, key: &Key, value: &Bytes) -> Result<Option<String>> {
+    let lengths = view.queue_lengths(mailbox.as_bytes())?;
+    if lengths.of(INDEX_MESSAGE_READY) > 0 || lengths.of(INDEX_MESSAGE_CLAIMED) >= limits::MAILBOX_CLAIMS as u64 {
+        return Ok(None);
+    }
+    Ok(Some(MessageRecord::decode(view, key, &Record { value: value.clone(), ..Record::default() })?.from))
 }
 
 /// Whether a claimed message may have been handed over although a consumer would not have claimed it: it has expired, or another must

@@ -21,7 +21,8 @@
 //! key](ordering), and *parked* while no [path](routing) leads to its destination. If a consumer waits, a message can
 //! [arrive claimed](handover).
 //!
-//! A mailbox is identified by an address, which belongs to a mesh node or to nobody ([`crate::topology::owners`]). Changes of the
+//! A mailbox is identified by an address, which belongs to a mesh node, to a [service](crate::presence::instances) or to nobody
+//! ([`crate::topology::owners`]). Changes of the
 //! topology never touch mail: a removal only [suspends](suspension) a mailbox.
 //!
 //! Two migrations complete what an earlier release has stored: [`backfill`] and [`moves`].
@@ -51,7 +52,7 @@ pub mod trace;
 pub mod usage;
 
 pub use enqueue::enqueue;
-pub use entry::requeued;
+pub use entry::{acknowledged, requeued};
 pub use expiry::Expire;
 use meshstore_api::{Result, limits};
 use meshstore_core::View;

@@ -9,14 +9,16 @@
 //! Guards keep two consumers from getting the same message. To avoid constant contention for the same messages, the
 //! leader passes each call the messages that other calls are about to change (`reserved`).
 
-use std::collections::HashSet;
+use std::{collections::HashSet, time::Duration};
 
 use meshstore_api::{
     Result, limits,
     model::{
         Key,
         keyspace::{INDEX_MESSAGE_CLAIMED, INDEX_MESSAGE_DELAYED, INDEX_MESSAGE_READY},
+        mail::SERVICE_HEADER,
         mailbox::{ClaimedMessage, Receive},
+        service::Selector,
     },
 };
 use meshstore_core::{View, queue::QueueLengths, view::IndexEntry};
@@ -27,7 +29,15 @@ use super::{
     expiry, handover, ordering, settings,
     settle::release_claimed,
 };
-use crate::{Write, check::check_count, lease, list::Range, mesh::message, topology::owners};
+use crate::{
+    Write,
+    check::check_count,
+    lease,
+    list::Range,
+    mesh::message::{self, record::MessageRecord},
+    presence::instances,
+    topology::owners,
+};
 
 /// The largest token. Numbers up to 2^53 - 1 are exact in every JSON parser.
 const MAX_TOKEN: u64 = (1 << 53) - 1;
@@ -45,10 +55,14 @@ pub struct Selection {
 }
 
 /// One call's attempt to claim messages.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub struct Claiming<'a> {
     /// The consumer's request.
     pub request: &'a Receive,
+    /// The mailbox from which it claims: that of the request, or that of a service of which the consumer is an instance.
+    pub mailbox: &'a str,
+    /// For a service: the instance's [rank](crate::presence::meshes::Meshes::rank), by the sender.
+    pub rank: Option<Rank<'a>>,
     /// The time.
     pub now: Now,
     /// The token of the claims.
@@ -63,6 +77,8 @@ pub struct Claiming<'a> {
     pub delayed_first: bool,
 }
 
+type Rank<'a> = &'a dyn Fn(&str) -> Result<u32>;
+
 /// The outcome of [`Claiming`].
 #[derive(Debug, Default)]
 pub struct Claimed {
@@ -74,6 +90,8 @@ pub struct Claimed {
     pub mail: Vec<ClaimedMessage>,
     /// Whether the next message must be handled with no other. It is the one in `mail`, unless the consumer is busy.
     pub is_exclusive: bool,
+    /// The time for which the next message is still left to nearer instances.
+    pub deferred_for: Option<Duration>,
     /// A message that was claimed out of turn, and that the write releases.
     pub withheld: Option<ClaimedMessage>,
 }
@@ -148,55 +166,79 @@ pub(super) fn claimed_by(
 }
 
 /// Delivers the messages that were claimed for a call before it is decided: the one that was [handed over](super::handover), or
-/// else those of an earlier attempt. Expired claims are left out.
+/// else those of an earlier attempt. Expired claims are left out. `mailboxes` are those from which the call may claim. Returns the one
+/// that has the messages, too, or `None` if there are none.
 ///
 /// Errors: `NotFound` for the lease.
-pub fn resume(view: &View, request: &Receive, handed_over: Option<(&Key, u64)>, now: Now) -> Result<Claimed> {
-    let mut messages = match handed_over {
-        Some((key, token)) => {
-            let message = QueuedMessage::find(view, &request.mailbox, key.clone())?;
-            Vec::from_iter(message.filter(|message| message.entry.deliveries.token == token))
+pub fn resume(
+    view: &View,
+    request: &Receive,
+    mailboxes: &[&str],
+    handed_over: Option<(&Key, u64)>,
+    now: Now,
+) -> Result<Option<(String, Claimed)>> {
+    let mut messages = Vec::new();
+    if let Some((key, token)) = handed_over {
+        messages
+            .extend(QueuedMessage::read(view, key.clone())?.filter(|message| message.entry.deliveries.token == token));
+    } else {
+        let is_own = |claim: &Deliveries| claim.request_id == request.request_id && claim.lease == request.lease;
+        for mailbox in mailboxes {
+            messages.extend(claimed_by(view, mailbox, is_own)?);
         }
-        None => {
-            let is_own = |claim: &Deliveries| claim.request_id == request.request_id && claim.lease == request.lease;
-            claimed_by(view, &request.mailbox, is_own)?
-        }
-    };
+    }
+    let Some(mailbox) = messages.first().map(|message| message.entry.mailbox.clone()) else { return Ok(None) };
     if request.lease != 0 {
         lease::check_exists(view, request.lease)?;
     }
     messages.sort_by_key(QueuedMessage::position);
-    let settings = settings::effective(view, &request.mailbox)?;
+    let max_deliveries = settings::effective(view, &mailbox)?.max_deliveries;
     let mut resumed = Claimed::default();
     let mut bytes = 0;
     for message in messages.iter().take(max_messages(request)) {
         let State::Claimed { until_ms } = message.entry.state else { continue };
         if until_ms > now.log_time_ms && bytes < limits::PAGE_BYTES {
             let claim_ms = match handed_over {
-                Some(_) => settings::claim_ms(&settings, request.claim_ms)?,
+                Some(_) => claim_ms(view, request)?,
                 None => until_ms - now.log_time_ms,
             };
-            let delivery = deliver(view, message, &message.entry.deliveries, claim_ms)?;
+            let delivery = deliver(view, request, message, &message.entry.deliveries, claim_ms)?;
             bytes += delivered_bytes(message, &delivery);
             resumed.mail.push(delivery);
-            resumed.is_exclusive |= message.entry.deliveries.is_exclusive(settings.max_deliveries);
+            resumed.is_exclusive |= message.entry.deliveries.is_exclusive(max_deliveries);
         }
     }
     if let ([only], [_]) = (messages.as_slice(), resumed.mail.as_slice())
-        && handover::is_out_of_turn(view, only, now)?
+        && (!mailboxes.contains(&&*mailbox) || handover::is_out_of_turn(view, only, now)?)
     {
         only.change_state(&mut resumed.write, State::Ready, only.entry.deliveries.undone());
         resumed.keys.push(only.key.clone());
         resumed.withheld = resumed.mail.pop();
     }
-    Ok(resumed)
+    Ok((!resumed.keys.is_empty() || !resumed.mail.is_empty()).then_some((mailbox, resumed)))
 }
 
-fn deliver(view: &View, message: &QueuedMessage, claim: &Deliveries, claim_ms: u64) -> Result<ClaimedMessage> {
+/// How long the claims of a call last, in milliseconds. Errors: `InvalidArgument`.
+pub(super) fn claim_ms(view: &View, request: &Receive) -> Result<u64> {
+    settings::claim_ms(&settings::effective(view, &request.mailbox)?, request.claim_ms)
+}
+
+fn deliver(
+    view: &View,
+    request: &Receive,
+    message: &QueuedMessage,
+    claim: &Deliveries,
+    claim_ms: u64,
+) -> Result<ClaimedMessage> {
     let mut stored = message.decode(view)?;
     // Otherwise an answer to a node of another mesh would reach its namesake.
     for name in [&mut stored.value.from, &mut stored.value.envelope.origin] {
         *name = owners::seen_from(view, &message.entry.mailbox, std::mem::take(name))?;
+    }
+    if let Some((_, Selector { name, .. })) = Selector::of_mailbox(&message.entry.mailbox) {
+        stored.value.envelope.headers.insert(SERVICE_HEADER.into(), name.into());
+        // Consumers settle a message through the mailbox that it names.
+        stored.value.to.clone_from(&request.mailbox);
     }
     let Deliveries { token, count: delivery_count, excused: excused_deliveries, .. } = *claim;
     Ok(ClaimedMessage { stored, token, delivery_count, excused_deliveries, claim_ms })
@@ -249,7 +291,7 @@ pub fn requeue(
 impl Claiming<'_> {
     /// Claims the next messages that are not reserved. Errors: `NotFound` for the lease.
     pub fn decide(&self, view: &View) -> Result<Claimed> {
-        let lengths = view.queue_lengths(self.request.mailbox.as_bytes())?;
+        let lengths = view.queue_lengths(self.mailbox.as_bytes())?;
         let claims = usize::try_from(lengths.of(INDEX_MESSAGE_CLAIMED)).unwrap_or(usize::MAX) + self.reserved.len();
         let allowed = limits::MAILBOX_CLAIMS.saturating_sub(claims.saturating_sub(self.acknowledged.len()));
         let max_count = max_messages(self.request).min(allowed);
@@ -263,7 +305,7 @@ impl Claiming<'_> {
     }
 
     fn claim_among(&self, view: &View, candidates: &[IndexEntry], max_count: usize) -> Result<Claimed> {
-        let Receive { mailbox, lease, claim_ms, prefetch, is_busy, .. } = self.request;
+        let Receive { lease, prefetch, is_busy, .. } = self.request;
         let mut claimed = Claimed::default();
         if *lease != 0 {
             lease::check_exists(view, *lease)?;
@@ -272,8 +314,8 @@ impl Claiming<'_> {
         if candidates.is_empty() {
             return Ok(claimed);
         }
-        let settings = settings::effective(view, mailbox)?;
-        let claim_ms = settings::claim_ms(&settings, *claim_ms)?;
+        let settings = settings::effective(view, self.mailbox)?;
+        let claim_ms = claim_ms(view, self.request)?;
         let mut deliveries = Vec::new();
         let mut expired: Vec<QueuedMessage> = Vec::new();
         let mut bytes = 0;
@@ -298,6 +340,10 @@ impl Claiming<'_> {
                 }
                 continue;
             }
+            claimed.deferred_for = self.deferral(view, &message)?;
+            if claimed.deferred_for.is_some() {
+                break;
+            }
             let earlier = &message.entry.deliveries;
             let claim = self.claim_after(earlier);
             // A consumer that crashes loses all its claims. So a possible poison message gets its last delivery alone,
@@ -311,7 +357,7 @@ impl Claiming<'_> {
             if claimed.is_exclusive && *is_busy {
                 break;
             }
-            let mail = deliver(view, &message, &claim, claim_ms)?;
+            let mail = deliver(view, self.request, &message, &claim, claim_ms)?;
             bytes += delivered_bytes(&message, &mail);
             deliveries.push((message, claim, mail));
             if is_delivered_alone {
@@ -330,6 +376,18 @@ impl Claiming<'_> {
         Ok(claimed)
     }
 
+    /// The time for which a message is still left to nearer instances, if it is.
+    fn deferral(&self, view: &View, message: &QueuedMessage) -> Result<Option<Duration>> {
+        let Some(rank) = self.rank else { return Ok(None) };
+        // A message from the future has arrived by the clock of an earlier leader.
+        let age = Duration::from_millis(self.now.wall_ms.checked_sub(message.record.updated_at_ms).unwrap_or(u64::MAX));
+        if age >= instances::head_start(u32::MAX) {
+            return Ok(None);
+        }
+        let sender = MessageRecord::decode(view, &message.key, &message.record)?.from;
+        Ok(instances::head_start(rank(&sender)?).checked_sub(age).filter(|left| !left.is_zero()))
+    }
+
     /// The payload of this call's claim on a message.
     pub(super) fn claim_after(&self, earlier: &Deliveries) -> Deliveries {
         Deliveries {
@@ -345,11 +403,10 @@ impl Claiming<'_> {
 
     /// Up to `max_count` messages that are not reserved, taken alternately from the two lanes.
     fn candidates(&self, view: &View, lengths: &QueueLengths, max_count: usize) -> Result<Vec<IndexEntry>> {
-        let Self { request, reserved, .. } = *self;
+        let Self { mailbox, reserved, .. } = *self;
         let length = |index| usize::try_from(lengths.of(index)).unwrap_or(usize::MAX);
         let limit = |index| (max_count + reserved.len()).min(length(index));
         let lane = |entries: Vec<IndexEntry>| entries.into_iter().filter(|found| !reserved.contains(&found.record_key));
-        let mailbox = &request.mailbox;
         let ready =
             lane(entry::read(view, INDEX_MESSAGE_READY, &entry::full_range(mailbox), limit(INDEX_MESSAGE_READY))?);
         let due = lane(match limit(INDEX_MESSAGE_DELAYED) {

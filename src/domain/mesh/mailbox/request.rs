@@ -104,6 +104,11 @@ impl Request {
         view.record(&self.key())?.map(|record| decode(view, &record)).transpose()
     }
 
+    /// The time from its sending to its outcome, in milliseconds.
+    pub fn duration_ms(&self, view: &View) -> Result<Option<u64>> {
+        Ok(view.record(&self.key())?.map(|record| record.updated_at_ms.saturating_sub(record.created_at_ms)))
+    }
+
     /// Whether a handler changed something for the request, in a transaction before its reply or timeout.
     pub fn had_effects(&self, view: &View) -> Result<bool> {
         Ok(view.record(&self.key())?.is_some_and(|record| record.version > UNTOUCHED_VERSION))

@@ -13,6 +13,7 @@ use meshstore_api::{
         mail::MailReceipt,
         mailbox::{Claim, Nack},
         mesh::Transaction,
+        service::Selector,
     },
 };
 use meshstore_core::{View, constants::REPLACED_BYTES};
@@ -35,7 +36,9 @@ use crate::{
         message,
         transaction::{self, locate_error},
     },
+    presence::instances,
     refusal,
+    topology::owners,
 };
 
 /// The claims that a call names.
@@ -71,6 +74,11 @@ impl Claims {
         self.claims.len()
     }
 
+    /// Whether the consumer may have claims in a mailbox. An instance has some in those of its services, which only its tokens prove.
+    fn may_hold(&self, mailbox: &str) -> bool {
+        mailbox == self.mailbox || Selector::of_mailbox(mailbox).is_some()
+    }
+
     /// Partitions the claims into held and lost ones, up to `max_bytes` of held messages, and adds guards that the leases of the held
     /// ones still exist. `now_ms` is the current log time.
     fn examine(&self, view: &View, now_ms: u64, max_bytes: usize, write: &mut Write) -> Result<PartitionedClaims> {
@@ -78,7 +86,8 @@ impl Claims {
         let mut live_leases = BTreeSet::from([0]);
         let mut bytes = 0;
         for (key, Claim { id, token }) in &self.claims {
-            let Some(message) = QueuedMessage::find(view, &self.mailbox, key.clone())? else {
+            let message = QueuedMessage::read(view, key.clone())?;
+            let Some(message) = message.filter(|message| self.may_hold(&message.entry.mailbox)) else {
                 examined.lost.push(LostClaim { id: id.clone(), is_in_mailbox: false });
                 continue;
             };
@@ -226,6 +235,11 @@ pub fn release(view: &View, claims: &Claims, taken_by: Option<Claimant>, now_ms:
             Claimant::Token(token) => claim.token == token,
         };
         messages.extend(claimed_by(view, &claims.mailbox, selects)?);
+        if let Some(node) = owners::at(view, &claims.mailbox)? {
+            for service in instances::filled_mailboxes(view, &node.mesh_id)? {
+                messages.extend(claimed_by(view, &service, selects)?);
+            }
+        }
     }
     let mut released = BTreeSet::new();
     for message in messages.iter().filter(|message| released.insert(&message.key)) {
@@ -262,7 +276,7 @@ pub fn nack(view: &View, claims: &Claims, nack: &Nack, now: Now) -> Result<Write
     Ok(write)
 }
 
-/// Extends `write` to put claimed messages of one mailbox into this state, or to dead-letter them if they were delivered too often.
+/// Extends `write` to put claimed messages into this state, or to dead-letter them if they were delivered too often.
 pub(super) fn release_claimed(
     view: &View,
     write: &mut Write,
@@ -271,11 +285,10 @@ pub(super) fn release_claimed(
     reason: &str,
     now: Now,
 ) -> Result<()> {
-    let Some(first) = messages.first() else { return Ok(()) };
-    let max_deliveries = settings::effective(view, &first.entry.mailbox)?.max_deliveries;
     let mut notices = Arrivals::new(view, now, false);
     let mut dead_letters = Vec::new();
     for message in messages {
+        let max_deliveries = settings::effective(view, &message.entry.mailbox)?.max_deliveries;
         let deliveries = message.entry.deliveries.failed(reason);
         if state != State::Dead && max_deliveries.is_none_or(|max| deliveries.attempts() < max) {
             message.change_state(write, state, deliveries);

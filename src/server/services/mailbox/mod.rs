@@ -33,13 +33,14 @@ use meshstore_domain::{
         purge::{Purge, Purged},
         request::RequestState,
         routing::Route,
-        send::{SendContext, TraceContext},
+        send::{SendContext, ServiceLookup, TraceContext},
         settings,
         settle::Claims,
         status,
         topics::subscriptions,
         trace,
     },
+    presence::instances,
     topology::owners,
 };
 use meshstore_node::Node;
@@ -50,7 +51,7 @@ use tonic::Response;
 use self::{
     operations::MailRequest,
     owner::{Owners, Received},
-    request::{Destination, RequestCall},
+    request::RequestCall,
     routing::MeshCache,
 };
 use super::handlers::{self, RpcResult};
@@ -71,8 +72,8 @@ pub(super) struct Mailbox {
 }
 
 impl Mailbox {
-    pub(super) fn new(node: Arc<Node>, searches: Searches, meshes: Arc<MeshCache>, owners: Owners) -> Self {
-        Self { node, searches, meshes, owners }
+    pub(super) fn new(node: Arc<Node>, searches: Searches, owners: Owners) -> Self {
+        Self { node, searches, meshes: owners.meshes(), owners }
     }
 
     /// Commits the mail of `Send` or `Ack`. Their sessions store the result as [`SentMessage`]s.
@@ -112,6 +113,11 @@ impl Mailbox {
                 deliveries_per_second: observed.deliveries.per_second(),
                 acknowledgements_per_second: observed.acknowledgements.per_second(),
                 redeliveries_per_second: observed.redeliveries.per_second(),
+                failed_requests_per_second: observed.failed_requests.per_second(),
+                wait_ms: observed
+                    .waited_ms
+                    .mean_per(observed.deliveries.per_second() - observed.redeliveries.per_second()),
+                reply_ms: observed.request_ms.mean_per(observed.requests.per_second()),
             });
         }
         Ok(mailboxes)
@@ -242,14 +248,22 @@ impl handlers::Mailbox for Mailbox {
             return Err(Error::invalid("service", service, "must not be set together with a receiver").into());
         }
         let Self { node, meshes, .. } = self.as_ref();
-        let mut mail = Mail { service, dedup_key, ..Mail::new(&from, &to, content) };
+        let mut mail = Mail { service: service.clone(), dedup_key, ..Mail::new(&from, &to, content) };
         mail.message.envelope = envelope.map(Into::into).unwrap_or_default();
         let context = SendContext { call_id: 0, wall_ms: node.wall_ms(), mesh: mesh.clone(), trace };
         let request = mailbox::request::Request::new(&request_id, mail, timeout_ms, context)?;
-        let mailbox = owners::receiver(&node.local_view()?, &mut Write::default(), &mesh, &from, &to)?;
-        let destination = if mailbox.is_empty() { Destination::Service } else { Destination::Mailbox(mailbox) };
+        let mailbox = {
+            let view = node.local_view()?;
+            match service.as_str() {
+                "" => owners::receiver(&view, &mut Write::default(), &mesh, &from, &to)?,
+                service => {
+                    instances::mailbox_for(&view, ServiceLookup { mesh: &mesh, sender: &from, service, hash: 0 })?
+                }
+            }
+        };
         let expires_at = Instant::now() + Duration::from_millis(timeout_ms);
-        let request_call = RequestCall { node, meshes, request: &request, destination, expires_at };
+        let request_call =
+            RequestCall { node, meshes, request: &request, sender: &from, mailbox: &mailbox, expires_at };
         let state = request_call.run(call.caller(None)?).await?;
         let pending = v1::RequestReplyResponse {
             revision: node.revision(),

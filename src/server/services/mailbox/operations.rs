@@ -24,7 +24,7 @@ use meshstore_domain::{
         send::{self, Outbox, SendContext, TraceContext},
         settings,
         settle::{self, Claimant, Claims},
-        topics::subscriptions::{self, Subscriber},
+        topics::subscriptions,
     },
 };
 use meshstore_node::Node;
@@ -141,9 +141,6 @@ where
     if !result.succeeded {
         return Ok((result, Vec::new()));
     }
-    if let Some(claims) = &claims {
-        node.watches().queues().open(claims.mailbox().as_bytes()).activity().acknowledgements.add(claims.count());
-    }
     let receipts = match keep {
         Keep::Nothing if done.found.is_none() => outbox.plain_receipts().map(R::from).collect(),
         _ => done.take_found()?,
@@ -164,8 +161,7 @@ pub(super) async fn purge(node: &Node, caller: Caller, request: &Purge) -> Resul
 pub(super) async fn subscribe(node: &Node, caller: Caller, subscription: &Subscription) -> Result<u64> {
     subscriptions::check(subscription)?;
     wait_for_queues(node, caller.deadline).await?;
-    let grantee = caller.permit.as_ref().and_then(Permit::authenticated);
-    let subscriber = grantee.map(|Grantee { principal, roles }| Subscriber::new(principal, roles));
+    let subscriber = caller.permit.as_ref().and_then(Permit::holder);
     let decide = |view: &View| {
         let (_, accounts) = node.accounts(&[subscriptions::SCOPE]);
         let account = accounts.into_iter().flatten().next().unwrap_or_default();

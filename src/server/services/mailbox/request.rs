@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshstore_api::{
     Error, Result, limits,
-    model::{ReadMode, kind},
+    model::{ReadMode, kind, mail::ERROR_HEADER, service::Selector},
 };
 use meshstore_core::{Interest, View};
 use meshstore_domain::{
@@ -31,20 +31,14 @@ use crate::{
 /// How often a waiting call checks whether this node is still the leader.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The receiver of a request.
-pub(super) enum Destination {
-    /// The mailbox with this name. The request is refused if it has no consumer.
-    Mailbox(String),
-    /// A service, which is resolved to a node when the request is sent.
-    Service,
-}
-
 /// One `Request` call: a long poll for the reply.
 pub(super) struct RequestCall<'a> {
     pub(super) node: &'a Node,
     pub(super) meshes: &'a MeshCache,
     pub(super) request: &'a Request,
-    pub(super) destination: Destination,
+    pub(super) sender: &'a str,
+    /// The mailbox of the receiver, which may be a service.
+    pub(super) mailbox: &'a str,
     pub(super) expires_at: Instant,
 }
 
@@ -67,6 +61,7 @@ impl RequestCall<'_> {
         loop {
             let state = request.state(&node.local_view()?)?.unwrap_or(RequestState::TimedOut);
             if state != RequestState::Pending {
+                self.count(&state)?;
                 return Ok(state);
             }
             watcher.check_open()?;
@@ -83,17 +78,35 @@ impl RequestCall<'_> {
     }
 
     async fn send(&self, caller: Caller, until: Instant) -> Result<()> {
-        let Self { node, meshes, request, .. } = self;
-        let unserved = match &self.destination {
-            Destination::Mailbox(mailbox) if !self.is_served(mailbox, until).await? => Some(mailbox),
-            Destination::Mailbox(_) | Destination::Service => None,
+        let Self { node, meshes, request, sender, mailbox, .. } = *self;
+        let missing = match Selector::of_mailbox(mailbox) {
+            Some((_, selector)) if !meshes.has_instance(node, &node.local_view()?, mailbox, sender)? => {
+                Some(Error::NotFound { kind: kind::SERVICE, name: selector.to_string() })
+            }
+            None if !self.is_served(mailbox, until).await? => {
+                Some(Error::NotFound { kind: kind::CONSUMER, name: mailbox.into() })
+            }
+            _ => None,
         };
-        let decide = |view: &View| match (request.state(view)?, unserved) {
+        let decide = |view: &View| match (request.state(view)?, &missing) {
             (Some(_), _) => Ok((Write::default(), ())),
-            (None, Some(mailbox)) => Err(Error::NotFound { kind: kind::CONSUMER, name: mailbox.clone() }),
+            (None, Some(missing)) => Err(missing.clone()),
             (None, None) => Ok((request.send(view, |lookup| meshes.resolve(node, view, lookup))?, ())),
         };
         change_guarded(node, caller, decide).await.map(drop)
+    }
+
+    /// Adds the outcome of the request to the statistics of its receiver.
+    fn count(&self, outcome: &RequestState) -> Result<()> {
+        let Some(duration_ms) = self.request.duration_ms(&self.node.local_view()?)? else { return Ok(()) };
+        let has_succeeded =
+            matches!(outcome, RequestState::Replied { headers, .. } if !headers.contains_key(ERROR_HEADER));
+        let queue = self.node.watches().queues().open(self.mailbox.as_bytes());
+        let mut activity = queue.activity();
+        activity.requests.add(1);
+        activity.failed_requests.add(usize::from(!has_succeeded));
+        activity.request_ms.add(duration_ms as usize);
+        Ok(())
     }
 
     /// Whether a mailbox has a consumer. It waits for one that is between two calls, or has yet to find a new leader.

@@ -2,11 +2,14 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use meshstore_api::{Error, Result, model::millis};
+use meshstore_api::{Result, model::millis};
 use meshstore_core::View;
 use meshstore_domain::{
     mesh::mailbox::{routing::Route, send::ServiceLookup},
-    presence::meshes::{self, Meshes},
+    presence::{
+        instances,
+        meshes::{self, Meshes},
+    },
 };
 use meshstore_node::Node;
 use tokio::time::Instant;
@@ -32,13 +35,25 @@ struct Cached {
 }
 
 impl MeshCache {
-    /// The name of the node that gets a message for a service. Errors: those of [`Meshes::resolve`].
+    /// The mailbox that gets a message for a service. Errors: those of [`Meshes::resolve`].
     pub(super) fn resolve(&self, node: &Node, view: &View, lookup: ServiceLookup<'_>) -> Result<String> {
-        match self.recent(node)?.resolve(view, lookup) {
-            // The service may have been advertised a moment ago.
-            Err(Error::NotFound { .. }) => self.current(node)?.resolve(view, lookup),
-            resolved => resolved,
+        if now(node).is_upgraded {
+            instances::mailbox_for(view, lookup)
+        } else {
+            self.current(node)?.resolve(view, lookup)
         }
+    }
+
+    /// See [`Meshes::has_instance`].
+    pub(super) fn has_instance(&self, node: &Node, view: &View, mailbox: &str, sender: &str) -> Result<bool> {
+        // The service may have been advertised a moment ago.
+        Ok(self.recent(node)?.has_instance(view, mailbox, sender)?
+            || self.current(node)?.has_instance(view, mailbox, sender)?)
+    }
+
+    /// See [`Meshes::rank`].
+    pub(super) fn rank(&self, node: &Node, view: &View, mailbox: &str, instance: &str, sender: &str) -> Result<u32> {
+        self.recent(node)?.rank(view, mailbox, instance, sender)
     }
 
     /// The current meshes. If they are large, a slightly stale cached copy may be returned.

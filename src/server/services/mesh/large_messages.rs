@@ -336,7 +336,7 @@ pub(super) async fn read(
     let (view, stamp) = node.read(ReadMode::from(Some(options)), revision, call.deadline).await?;
     call.check_permit()?;
     let (stored, content) = large::get(&view, &id)?;
-    check_parties(&stored.value)?;
+    check_parties(&view, &stored.value)?;
     let chunks = stored.value.large.map_or(0, |content| content.chunks);
     let first = ReadLargeMessageResponse::with_header(read_header(stamp, node.id()), stored);
     let reader = Arc::new(Reader { node: Arc::clone(node), id, content, revision: stamp.revision });

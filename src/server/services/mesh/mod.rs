@@ -55,8 +55,9 @@ impl handlers::Mesh for Mesh {
     ) -> RpcResult<v1::GetMessageResponse> {
         let (mut call, v1::GetMessageRequest { read, id }) = Call::open(request).await?;
         let check_parties = call.require_message(Permission::Read).await?;
-        let get =
-            |view: &View| message::get(view, &id).and_then(|stored| check_parties(&stored.value).map(|()| stored));
+        let get = |view: &View| {
+            message::get(view, &id).and_then(|stored| check_parties(view, &stored.value).map(|()| stored))
+        };
         call.read(&self.node, read, None, get).await
     }
 

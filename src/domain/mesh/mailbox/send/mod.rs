@@ -14,7 +14,7 @@ use meshstore_api::{
         Key,
         mail::{Envelope, Mail, MailReceipt, SERVICE_HEADER, is_store_header, reply_address, request_of},
         mesh::{LargeContent, Message},
-        service,
+        service::Selector,
         session::Attempt,
         trace::TraceParent,
         transaction::{Operation, Put},
@@ -73,14 +73,14 @@ pub struct TraceContext {
     pub state: Option<String>,
 }
 
-/// A request to choose the instance of a service that receives a message.
+/// A request for the mailbox that gets a message for a service.
 #[derive(Clone, Copy, Debug)]
 pub struct ServiceLookup<'a> {
     /// The name of the mesh.
     pub mesh: &'a str,
     /// The address of the sender.
     pub sender: &'a str,
-    /// The name of the service.
+    /// The service, as `NAME` or `TAG.NAME`.
     pub service: &'a str,
     /// Chooses among the instances that are equally near.
     pub hash: u64,
@@ -143,7 +143,7 @@ impl Outbox {
         self
     }
 
-    /// This outbox with a receiver or a destination for each message to a service. `resolve` returns the name of a node.
+    /// This outbox with a receiver for each message to a service. `resolve` returns the name of a mailbox.
     ///
     /// Errors: those of `resolve`.
     pub fn with_receivers(&self, resolve: impl Fn(ServiceLookup<'_>) -> Result<String>) -> Result<Cow<'_, Self>> {
@@ -156,8 +156,7 @@ impl Outbox {
             let ordering_key = &message.envelope.ordering_key;
             let key = if ordering_key.is_empty() { &message.id } else { ordering_key };
             let hash = xxh3_64(key.as_bytes());
-            let node = resolve(ServiceLookup { mesh: &self.context.mesh, sender: &message.from, service, hash })?;
-            *(if message.to.is_empty() { &mut message.to } else { &mut message.envelope.destination }) = node;
+            message.to = resolve(ServiceLookup { mesh: &self.context.mesh, sender: &message.from, service, hash })?;
         }
         Ok(Cow::Owned(outbox))
     }
@@ -222,8 +221,8 @@ impl PreparedMail {
     fn new(mut mail: Mail, generated_id: u128, wall_ms: u64) -> Result<Self> {
         check(&mail)?;
         if !mail.service.is_empty() {
-            service::check_name(&mail.service)?;
-            mail.message.envelope.headers.insert(SERVICE_HEADER.into(), mail.service.clone());
+            let Selector { name, .. } = Selector::parse(&mail.service)?;
+            mail.message.envelope.headers.insert(SERVICE_HEADER.into(), name.into());
             envelope::check_headers(&mail.message.envelope)?;
         }
         let has_chosen_id = !mail.message.id.is_empty();
@@ -302,7 +301,7 @@ impl WriteBuilder<'_> {
         let PreparedMail { mail, has_chosen_id, upload, .. } = prepared;
         let Message { id, from, to, content, timestamp, .. } = &mail.message;
         let to = owners::receiver(self.view, &mut self.write, &self.context.mesh, from, to)?;
-        // A duplicate may be on its way to another instance of the service.
+        // Below the feature level 27, a duplicate may be in the mailbox of another instance.
         let service = (!mail.service.is_empty()).then(|| format!("service/{}", mail.service));
         if let Some(earlier) =
             self.deduplication.check(self.view, &mut self.write, mail, service.as_ref().unwrap_or(&to))?

@@ -3,7 +3,7 @@
 //! Their keys begin with the pattern, so the keyspace is a trie of tokens. A publication walks it along its own tokens and the
 //! wildcards, and never reads a subscription that does not match.
 //!
-//! A subscription delivers only while its [`Subscriber`] may read the subject. The subscriber is the payload of the subscription's
+//! A subscription delivers only while its subscriber may read the subject. The subscriber is the payload of the subscription's
 //! index entry, which the previous release ignores, so subscribing needs no feature level during a rolling upgrade.
 //!
 //! What a node publishes reaches the plain mailboxes and the nodes of its own mesh. It crosses into another mesh only along a
@@ -41,7 +41,7 @@ use crate::{
         mailbox::{check_mailbox, entry},
         message::{self, index},
     },
-    policy,
+    policy::{self, Holder},
     topology::{owners, tombstone::Tombstone},
 };
 
@@ -59,26 +59,6 @@ struct StoredSubscription {
     /// The revision since which the subscriber has had this mailbox, if a [move](crate::mesh::mailbox::moves) has brought it
     /// there; otherwise 0.
     moved_at: u64,
-}
-
-/// The caller that made a subscription. Frozen.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Subscriber {
-    principal: String,
-    /// The roles that it had through its groups.
-    roles: Roles,
-}
-
-impl Subscriber {
-    /// A caller with the roles of its groups.
-    pub fn new(principal: &Principal, roles: &Roles) -> Self {
-        Self { principal: principal.to_string(), roles: roles.clone() }
-    }
-
-    fn may(&self, view: &View, needed: &Rule) -> Result<bool> {
-        let principal = self.principal.parse().map_err(|_| damaged(view))?;
-        policy::allows(view, &principal, &self.roles, needed)
-    }
 }
 
 /// Whether a subscribed mailbox gets a publication. The greatest admission of its subscriptions counts.
@@ -101,7 +81,7 @@ struct LoadedSubscription {
     key: Key,
     subscription: Subscription,
     /// `None` if it was made without authentication, or by a release that did not record it.
-    subscriber: Option<Subscriber>,
+    subscriber: Option<Holder>,
     /// The revision since which the subscriber has had this mailbox.
     since: u64,
 }
@@ -169,7 +149,7 @@ fn key(mailbox: &str, pattern: &str) -> Key {
     SCOPE.key(format!("{pattern}{END_OF_PATTERN}{mailbox}").as_bytes())
 }
 
-fn put(subscription: &Subscription, subscriber: Option<&Subscriber>, moved_at: u64) -> Operation {
+fn put(subscription: &Subscription, subscriber: Option<&Holder>, moved_at: u64) -> Operation {
     let Subscription { mailbox, subject, lease, max_pending, declared } = subscription;
     let payload = subscriber.map(codec::encode_payload).unwrap_or_default().into();
     let by_mailbox = |index| index::plain_entry(index, index::names_key(&[mailbox]));
@@ -197,12 +177,7 @@ pub fn check(subscription: &Subscription) -> Result<()> {
 /// Creates or replaces a subscription. `total` is a lower bound on the total number of subscriptions in the view.
 ///
 /// Errors: `InvalidArgument`; `NotFound` for the lease; `Refused` if there are too many.
-pub fn subscribe(
-    view: &View,
-    subscription: &Subscription,
-    subscriber: Option<&Subscriber>,
-    total: u64,
-) -> Result<Write> {
+pub fn subscribe(view: &View, subscription: &Subscription, subscriber: Option<&Holder>, total: u64) -> Result<Write> {
     check(subscription)?;
     let Subscription { mailbox, subject, lease, .. } = subscription;
     let own_key = key(mailbox, subject);
@@ -425,7 +400,7 @@ mod tests {
 
     #[test]
     fn a_subscriber_has_exactly_these_bytes() {
-        let subscriber = Subscriber::new(&Principal::Person("a".into()), &["r".to_owned()].into());
+        let subscriber = Holder::new(&Principal::Person("a".into()), &["r".to_owned()].into());
         let Operation::Put { put, .. } = put(&Subscription::new("m", "a"), Some(&subscriber), 0) else { panic!() };
         assert_eq!(put.entries[0].payload.as_ref(), b"\x08person/a\x01\x01r");
     }

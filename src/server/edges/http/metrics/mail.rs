@@ -49,7 +49,7 @@ fn write_totals(node: &Node, text: &mut Text) {
     counters(text, rows);
 }
 
-fn seconds(milliseconds: u64) -> f64 {
+pub(super) fn seconds(milliseconds: u64) -> f64 {
     Duration::from_millis(milliseconds).as_secs_f64()
 }
 
@@ -103,7 +103,7 @@ fn write_queues(node: &Node, text: &mut Text) {
     }
     text.head("queue_delivery_seconds", "summary", "Time from the arrival of a message to its first delivery.");
     for (labels, seen) in consumed() {
-        text.value("queue_delivery_seconds_sum", labels, seconds(seen.waited_ms));
+        text.value("queue_delivery_seconds_sum", labels, seconds(seen.waited_ms.total));
         text.value("queue_delivery_seconds_count", labels, seen.deliveries.total - seen.redeliveries.total);
     }
 }

@@ -1,6 +1,7 @@
 //! `/metrics`: everything that a node counts and measures, in Prometheus' text format. `docs/guides/monitoring.md` explains the metrics;
 //! the dashboard in `docs/grafana.json` shows them.
 
+mod instances;
 mod mail;
 
 use meshstore_api::model::health::{Health, MeshHealth, NodeState};
@@ -204,14 +205,16 @@ fn write_watches(node: &Node, text: &mut Text) {
     counters(text, totals);
 }
 
-/// Totals only.
+/// Totals of all meshes, and single services.
 fn write_meshes(node: &Node, text: &mut Text) {
     let observer = Observer { wall_ms: node.wall_ms() };
-    let read = || -> meshstore_api::Result<Vec<MeshHealth>> {
+    let read = || -> meshstore_api::Result<Vec<(String, MeshHealth)>> {
         let view = node.local_view()?;
-        Meshes::read(&view)?.iter().map(|mesh| observer.health(&view, mesh)).collect()
+        Meshes::read(&view)?.iter().map(|mesh| Ok((mesh.name.clone(), observer.health(&view, mesh)?))).collect()
     };
-    let meshes = blocking(read).unwrap_or_default();
+    let named = blocking(read).unwrap_or_default();
+    instances::write(node, &named, text);
+    let meshes: Vec<MeshHealth> = named.into_iter().map(|(_, health)| health).collect();
     text.head("meshes", "gauge", "Meshes, by their observed health.");
     for health in Health::ALL {
         let count = meshes.iter().filter(|mesh| mesh.health == health).count();

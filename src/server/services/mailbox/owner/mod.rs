@@ -6,8 +6,11 @@
 //!
 //! A call for which there is nothing waits until a write wakes the owner, or a claim or a delay ends. Meanwhile the first waiting
 //! call's claim is on offer, so that the next message can [arrive claimed](meshstore_domain::mesh::mailbox::handover).
+//!
+//! The calls of an engine also claim from the mailboxes of its [services](meshstore_domain::presence::instances), in turns with its own.
 
 mod plan;
+mod source;
 mod step;
 mod task;
 
@@ -31,13 +34,20 @@ use tokio::{
     time::Instant,
 };
 
-use self::task::Owner;
-use super::operations::wait_for_queues;
+use self::{source::Sources, task::Owner};
+use super::{operations::wait_for_queues, routing::MeshCache};
 use crate::{execution::Caller, services::lock::operations::wait_deadline_within};
 
-/// The owners of a node's mailboxes, by their names. Clones share them.
+/// The owners of a node's mailboxes. Clones share them.
 #[derive(Clone, Default)]
-pub struct Owners(Arc<Mutex<HashMap<String, mpsc::UnboundedSender<Command>>>>);
+pub struct Owners(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    by_mailbox: Mutex<HashMap<String, mpsc::UnboundedSender<Command>>>,
+    sources: Sources,
+    meshes: Arc<MeshCache>,
+}
 
 /// The result of a receive call.
 #[derive(Default)]
@@ -68,6 +78,8 @@ struct ReceiveCall {
     until: Instant,
     /// The token of all its claims.
     token: u64,
+    /// Whether it also claims the mail of services.
+    is_instance: bool,
     /// The message that has arrived with this call's claim, and has yet to be checked.
     handed_over: Option<Key>,
     /// Whether a quorum has confirmed this leader since the call began. Until then a result without a write could be stale.
@@ -81,6 +93,10 @@ struct ReceiveCall {
 }
 
 impl Owners {
+    pub(in crate::services) fn meshes(&self) -> Arc<MeshCache> {
+        Arc::clone(&self.0.meshes)
+    }
+
     /// Acknowledges the claims that have not expired, then claims up to `max_messages` messages, and waits for them if necessary.
     ///
     /// Errors: `InvalidArgument`; `NotFound` for the lease; `PermissionDenied`, also for another principal's lease; those of a write.
@@ -103,6 +119,7 @@ impl Owners {
             to_acknowledge,
             until,
             token: receive::generate_token(node.id_parts().1),
+            is_instance: false,
             handed_over: None,
             is_confirmed: false,
             may_requeue: true,
@@ -124,19 +141,19 @@ impl Owners {
 
     /// Gives a command to the owner of a mailbox, which is started if there is none.
     fn send(&self, node: &Arc<Node>, mailbox: &str, mut command: Command) {
-        let mut owners = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut owners = self.0.by_mailbox.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(owner) = owners.get(mailbox) {
             let Err(unsent) = owner.send(command) else { return };
             command = unsent.0;
         }
         let (owner, commands) = mpsc::unbounded_channel();
         owners.insert(mailbox.into(), owner);
-        tokio::spawn(Owner::new(Arc::clone(node), mailbox.into()).run(command, commands, self.clone()));
+        tokio::spawn(Owner::new(Arc::clone(node), self.clone(), mailbox.into()).run(command, commands, self.clone()));
     }
 
     /// Forgets an idle owner, unless a command has just arrived. Returns whether it is forgotten.
     fn retire(&self, mailbox: &str, commands: &mpsc::UnboundedReceiver<Command>) -> bool {
-        let mut owners = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut owners = self.0.by_mailbox.lock().unwrap_or_else(PoisonError::into_inner);
         commands.is_empty() && owners.remove(mailbox).is_some()
     }
 }

@@ -12,7 +12,7 @@ use meshstore_api::{
     model::{Key, mailbox::ClaimedMessage},
 };
 use meshstore_domain::mesh::mailbox::receive;
-use meshstore_node::{Node, Offer, Queue};
+use meshstore_node::{Node, Queue};
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep_until},
@@ -47,12 +47,13 @@ pub(super) struct Owner {
 }
 
 impl Owner {
-    pub(super) fn new(node: Arc<Node>, mailbox: String) -> Self {
+    pub(super) fn new(node: Arc<Node>, owners: Owners, mailbox: String) -> Self {
+        let planner = Planner::new(Arc::clone(&node), owners, &mailbox);
         Self {
-            queue: node.watches().queues().open(mailbox.as_bytes()),
+            queue: Arc::clone(&planner.own.queue),
             node,
             mailbox,
-            planner: Planner::default(),
+            planner,
             waiting: VecDeque::new(),
             offering: None,
             steps: FuturesUnordered::new(),
@@ -127,11 +128,10 @@ impl Owner {
                 instant < call.rests_until && !self.cancelling.iter().any(|(id, _)| *id == call.request.request_id);
             if call.reply.is_closed() {
                 self.fail(*call, Error::stopping());
-            } else if self.busy.contains(&call.request.request_id) || (is_drained && is_resting) {
+            } else if self.busy.contains(&call.request.request_id) || (is_drained && is_resting && !call.is_instance) {
                 self.waiting.push_back(call);
             } else if let Some(mut call) = self.advance(snapshot, call, instant) {
                 is_drained |= call.request.max_messages > 0;
-                call.rests_until = call.until.min(instant + CHECK_INTERVAL);
                 call.may_requeue = true;
                 self.waiting.push_back(call);
             }
@@ -139,10 +139,13 @@ impl Owner {
         let idle_calls = self.waiting.iter().filter(|call| !self.busy.contains(&call.request.request_id));
         let mut next_check = idle_calls.map(|call| call.rests_until).min();
         if is_drained {
-            // What is overdue is being requeued, and the end of that step comes first.
-            let due_in_ms = receive::next_due_in_ms(&view, &self.mailbox, snapshot.now)?;
-            let due_in_ms = due_in_ms.filter(|ms| *ms > 0 || self.steps.is_empty());
-            next_check = next_check.into_iter().chain(due_in_ms.map(|ms| instant + pause(ms))).min();
+            let has_instance = self.waiting.iter().any(|call| call.is_instance);
+            for source in self.planner.sources(has_instance) {
+                // What is overdue is being requeued, and the end of that step comes first.
+                let due_in_ms = receive::next_due_in_ms(&view, &source.mailbox, snapshot.now)?;
+                let due_in_ms = due_in_ms.filter(|ms| *ms > 0 || self.steps.is_empty());
+                next_check = next_check.into_iter().chain(due_in_ms.map(|ms| instant + pause(ms))).min();
+            }
             self.make_offer(snapshot)?;
         }
         Ok(next_check)
@@ -155,7 +158,7 @@ impl Owner {
         mut call: Box<ReceiveCall>,
         instant: Instant,
     ) -> Option<Box<ReceiveCall>> {
-        let planned = self.planner.plan(snapshot, &call).and_then(|mut plan| {
+        let planned = self.planner.plan(snapshot, &mut call).and_then(|mut plan| {
             sabotage::damage(&mut plan.write);
             if !plan.write.transaction.then.is_empty() {
                 plan.write = call.caller.complete(snapshot.view, plan.write)?;
@@ -166,11 +169,11 @@ impl Owner {
         let node = Arc::clone(&self.node);
         match planned {
             Ok(plan) if !plan.write.transaction.then.is_empty() => {
-                self.planner.reserved.extend(plan.keys.iter().cloned());
                 self.start(call.request.request_id, step::propose(node, call, Box::new(plan)));
             }
             Ok(plan) if plan.mail.is_empty() && !plan.is_exclusive && instant < call.until && !is_cancelled => {
                 call.handed_over = None;
+                call.rests_until = call.until.min(instant + plan.deferred_for.unwrap_or(CHECK_INTERVAL));
                 // Acknowledgements of lost claims take no write, but the caller must learn of them.
                 if call.to_acknowledge.take().is_some() {
                     call.lost = plan.lost;
@@ -178,9 +181,9 @@ impl Owner {
                 return Some(call);
             }
             _ if !call.is_confirmed => self.start(call.request.request_id, step::confirm(node, call)),
-            Ok(Plan { mail, is_exclusive, lost, .. }) => {
-                call.lost.extend(lost);
-                self.respond(*call, snapshot.view.revision(), mail, is_exclusive);
+            Ok(mut plan) => {
+                call.lost.append(&mut plan.lost);
+                self.respond(*call, snapshot.view.revision(), plan);
             }
             Err(error) => self.fail(*call, error),
         }
@@ -193,7 +196,7 @@ impl Owner {
     }
 
     fn end_step(&mut self, ended: Ended) {
-        let (mut call, plan, result) = match ended {
+        let (mut call, mut plan, result) = match ended {
             Ended::Released { request_id } => {
                 self.busy.remove(&request_id);
                 return;
@@ -202,26 +205,18 @@ impl Owner {
             Ended::Proposed { call, plan, result } => (call, plan, result),
         };
         self.busy.remove(&call.request.request_id);
-        for key in &plan.keys {
-            self.planner.reserved.remove(key);
-        }
-        if !plan.mail.is_empty() || call.handed_over.is_some() {
-            self.planner.add_holder(&call);
-        }
+        // A message that was handed over can be in any source.
+        let handed_over = self.planner.sources(call.is_instance).filter(|_| call.handed_over.is_some());
+        let claimed = plan.reservation.iter().filter(|_| !plan.mail.is_empty()).map(|reservation| &reservation.source);
+        handed_over.chain(claimed).for_each(|source| source.claims().add_holder(&call.request));
         call.rests_until = Instant::now();
         match result {
             Ok(Some(revision)) => {
-                let Plan { mail, is_exclusive, requeues, acknowledged, lost, to_acknowledge, .. } = *plan;
-                self.queue.activity().acknowledgements.add(acknowledged);
-                call.lost.extend(lost);
-                call.to_acknowledge = to_acknowledge;
+                call.lost.append(&mut plan.lost);
+                call.to_acknowledge = plan.to_acknowledge.take();
                 call.is_confirmed = true;
-                call.may_requeue = !requeues;
-                if mail.is_empty() {
-                    self.waiting.push_front(call)
-                } else {
-                    self.respond(*call, revision, mail, is_exclusive)
-                }
+                call.may_requeue = !plan.requeues;
+                if plan.mail.is_empty() { self.waiting.push_front(call) } else { self.respond(*call, revision, *plan) }
             }
             Ok(None) => self.waiting.push_front(call),
             Err(error) => {
@@ -233,11 +228,11 @@ impl Owner {
         }
     }
 
-    fn respond(&mut self, call: ReceiveCall, revision: u64, mail: Vec<ClaimedMessage>, is_exclusive: bool) {
+    fn respond(&mut self, call: ReceiveCall, revision: u64, Plan { mail, is_exclusive, reservation, .. }: Plan) {
         let ReceiveCall { request, token, lost, reply, .. } = call;
         let has_claims = !mail.is_empty();
-        if !reply.is_closed() {
-            self.count_deliveries(&mail);
+        if let Some(reservation) = reservation.filter(|_| !reply.is_closed()) {
+            self.count_deliveries(&reservation.source.queue, &mail);
         }
         if reply.send(Ok(Received { revision, mail, is_exclusive, lost })).is_err() && has_claims {
             self.release(request.request_id, token);
@@ -268,14 +263,10 @@ impl Owner {
         let Some((position, call)) = self.waiting.iter().enumerate().find(|(_, call)| can_claim(call)) else {
             return Ok(());
         };
-        let Some((payload, claim_ms)) =
-            self.planner.claiming(call, snapshot.now, &HashSet::new()).offer(snapshot.view)?
-        else {
-            return Ok(());
-        };
-        let (written, handover) = oneshot::channel();
-        self.offering = self.waiting.remove(position).map(|call| (call, handover));
-        self.queue.replace_offer(Some(Offer { payload, claim_ms, written }));
+        if let Some((offer, handover)) = self.planner.offer(snapshot, call)? {
+            self.offering = self.waiting.remove(position).map(|call| (call, handover));
+            self.queue.replace_offer(Some(offer));
+        }
         Ok(())
     }
 
@@ -288,14 +279,14 @@ impl Owner {
         }
     }
 
-    fn count_deliveries(&self, mail: &[ClaimedMessage]) {
+    fn count_deliveries(&self, queue: &Queue, mail: &[ClaimedMessage]) {
         let wall_ms = self.node.wall_ms();
         let first_deliveries = mail.iter().filter(|mail| mail.delivery_count == 1);
-        let mut activity = self.queue.activity();
+        let mut activity = queue.activity();
         activity.deliveries.add(mail.len());
         activity.redeliveries.add(mail.iter().filter(|mail| mail.delivery_count > 1).count());
-        activity.waited_ms +=
-            first_deliveries.map(|mail| wall_ms.saturating_sub(mail.stored.updated_at_ms)).sum::<u64>();
+        let waited_ms: u64 = first_deliveries.map(|mail| wall_ms.saturating_sub(mail.stored.updated_at_ms)).sum();
+        activity.waited_ms.add(waited_ms as usize);
     }
 }
 

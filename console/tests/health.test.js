@@ -180,6 +180,25 @@ describe('GÉANT', () => {
   });
 });
 
+test('a service shows its waiting mail, and why an instance is degraded', async () => {
+  await apply(cluster, chain('shop', ['front', 'till']));
+  const engines = new Engines(cluster, 'shop', [['front', 'till']]);
+  await engines.start(['front']);
+  const mail = Array.from({ length: 3 }, () => ({ message: { from: 'front' }, service: 'billing' }));
+  await call(cluster, 'Mailbox/Commit', { mesh: 'shop', mail });
+  const page = await visit('shop?list=services');
+  await eventually(() => items(page, 'Services')).toEqual(['billing3 waiting✕ no instance']);
+  await picture(page, 'health-service-without-instance');
+
+  await engines.hang('till', 'billing');
+  await eventually(() => items(page, 'Services')).toEqual(['billing3 waiting▲ 1 of 1 ready, 1 degraded']);
+  await expectHealth(page, '▲ degraded');
+  await row(page, 'till').getByText('its handlers are busy or hung').waitFor();
+  expect(await page.locator('.mesh-name.degraded').allTextContents()).toEqual(['▲ billing']);
+  await picture(page, 'health-service-degraded');
+  await expectSound(page);
+});
+
 test('a link that flaps is shown as damped', async () => {
   await apply(cluster, chain('flaps', ['near', 'far']));
   const engines = new Engines(cluster, 'flaps', [['near', 'far']]);

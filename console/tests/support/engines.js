@@ -45,6 +45,12 @@ export class Engines {
     this.#leases.set(node, (await call(this.#cluster, 'Presence/StartEngine', request)).lease);
   }
 
+  /** Makes a node present with a service, and a handler that never asks for mail. */
+  hang(node, service) {
+    const request = { mesh: this.#mesh, node, ttlMs: HOUR_MS, instance: 1, assumeLinks: true, hasHandler: true };
+    return call(this.#cluster, 'Presence/StartEngine', { ...request, services: [{ name: service, ready: true }] });
+  }
+
   /** Gives a node a presence that expires after a second. */
   fail(node) {
     return call(this.#cluster, 'Presence/Join', { mesh: this.#mesh, node, ttlMs: 1_000 });

@@ -34,11 +34,12 @@ export function NodeServices({ node, scene }: { node: Node; scene: Scene }): JSX
       <h3>Services</h3>
       <ul class="mesh-rows" aria-label="Services">
         {instances.map((instance) => {
-          const { name, port, tags } = instance.service;
+          const { name, port, tags, problem } = instance.service;
           return (
-            <li key={name}>
+            <li key={`${name}:${port}`}>
               <span>
                 {port > 0 ? `${name}:${port}` : name} <span class="quiet small">{tags.join(', ')}</span>
+                {problem && <p class="quiet small">It {problem}.</p>}
               </span>
               <ServiceBadge instance={instance} />
             </li>

@@ -1,22 +1,24 @@
 // The tables under the map. They have every fact that the map has, for the keyboard and for screen readers too.
 
 import type { JSX } from 'preact';
-import { useMemo, useState } from 'preact/hooks';
+import { useMemo } from 'preact/hooks';
 
 import { Loaded } from '../../components/Loaded';
 import { Badge, Empty } from '../../components/Notice';
-import { Table, type Column } from '../../components/Table';
+import type { Column } from '../../components/Table';
 import { Tabs } from '../../components/Tabs';
 import { count, time } from '../../format';
 import type { RegionInfo } from '../../generated/meshstore/v1/topology_pb';
 import { hrefWithQuery } from '../../shell/route';
-import { backlogOf, isBacklogHidden, sizeOf, type Backlog, type ServiceInstance } from './health';
+import { backlogOf, isBacklogHidden, sizeOf, type Backlog } from './health';
 import { causeOf, touchedNamesOf, type Step } from './history';
 import { byRegion } from './Lines';
-import { addressOf, byName, coordinatesOf, decimal, withoutAbsent, type Link, type Node } from './network';
-import { countPresent, instancesOn, linkStateOf } from './presence';
+import { Listing, type ListingProps } from './Listing';
+import { addressOf, coordinatesOf, decimal, withoutAbsent, type Link, type Node } from './network';
+import { countPresent, linkStateOf } from './presence';
 import type { Path } from './routing';
 import { revisionHref, selectionHref, type Scene } from './scene';
+import { Services } from './Services';
 import {
   AppliedBadge,
   BacklogBadges,
@@ -26,14 +28,11 @@ import {
   NodeLinks,
   PresenceBadge,
   RouteLink,
-  ServiceBadge,
   Status,
   backlogWords,
   presenceWords,
   sinceOf,
 } from './widgets';
-
-const INITIAL_ROWS = 50;
 
 const STATUS_COLUMN: Column<Node | Link> = {
   title: 'Configured status',
@@ -62,52 +61,6 @@ export function Lists({ scene, list }: { scene: Scene; list: string }): JSX.Elem
       <Tabs label="Lists" tabs={tabs} />
       <List scene={scene} />
     </div>
-  );
-}
-
-interface ListingProps<Row> {
-  label: string;
-  rows: Row[];
-  columns: (Column<Row> | false)[];
-  rowKey: (row: Row) => string;
-  /** The text of a row that the search matches against. */
-  searchText: (row: Row) => string;
-}
-
-/** A searchable table that shows more rows on demand. It is sortable only once all its rows are shown. */
-function Listing<Row>({ label, rows, columns, rowKey, searchText }: ListingProps<Row>): JSX.Element {
-  const [search, setSearch] = useState('');
-  const [limit, setLimit] = useState(INITIAL_ROWS);
-  const found = rows.filter((row) => searchText(row).toLowerCase().includes(search.trim().toLowerCase()));
-  const isTruncated = found.length > limit;
-  const shown = columns
-    .filter((column) => column !== false)
-    .map((each) => (isTruncated ? { ...each, sortBy: undefined } : each));
-  return (
-    <>
-      <div class="row apart">
-        <input
-          type="search"
-          aria-label={`Search: ${label}`}
-          placeholder="Search"
-          value={search}
-          onInput={(event) => setSearch(event.currentTarget.value)}
-        />
-        <span class="quiet" role="status">
-          {count(Math.min(found.length, limit))} of {count(rows.length)} shown
-        </span>
-      </div>
-      {found.length > 0 ? (
-        <Table label={label} columns={shown} rows={found.slice(0, limit)} rowKey={rowKey} />
-      ) : (
-        <Empty>Nothing matches “{search}”.</Empty>
-      )}
-      {isTruncated && (
-        <div class="row end">
-          <button onClick={() => setLimit(limit * 4)}>Show more</button>
-        </div>
-      )}
-    </>
   );
 }
 
@@ -223,35 +176,6 @@ function Regions({ scene: { network, observed } }: { scene: Scene }): JSX.Elemen
       columns={columns}
       rowKey={({ regionId }) => regionId}
       searchText={searchText}
-    />
-  );
-}
-
-function Services({ scene }: { scene: Scene }): JSX.Element {
-  if (scene.step) return <Empty>Services have no history. Choose “Now” to see them.</Empty>;
-  if (!scene.health) return <Empty>The services are not known.</Empty>;
-  const instances = instancesOn(withoutAbsent(scene.network.nodes), scene);
-  if (instances.length === 0) {
-    return <Empty command="meshstore mesh up MESH NODE --advertise NAME:PORT">No engine advertises a service.</Empty>;
-  }
-  const columns: Column<ServiceInstance>[] = [
-    { title: 'Service', cell: ({ service }) => service.name, sortBy: ({ service }) => service.name },
-    { title: 'Node', cell: ({ node }) => <NodeLink node={node} />, sortBy: ({ node }) => node.name },
-    { title: 'State', cell: (instance) => <ServiceBadge instance={instance} /> },
-    {
-      title: 'Address',
-      cell: ({ node, service: { port } }) =>
-        port > 0 ? <code>{addressOf({ ...node.info, port })}</code> : <span class="quiet">by mail only</span>,
-    },
-    { title: 'Tags', cell: ({ service }) => service.tags.join(', ') },
-  ];
-  return (
-    <Listing
-      label="Services"
-      rows={instances.toSorted((one, other) => byName(one.service, other.service))}
-      columns={columns}
-      rowKey={({ node, service }) => `${node.id}/${service.name}`}
-      searchText={({ node, service }) => [service.name, node.name, ...service.tags].join(' ')}
     />
   );
 }

@@ -256,7 +256,10 @@ function tooltipOf(node: Node, scene: Scene): string {
 }
 
 function serviceNames(node: Node, scene: Scene): string[] {
-  return instancesOn([node], scene).map(({ service }) => service.name);
+  const degradedFirst = instancesOn([node], scene).toSorted(
+    (one, other) => Number(!one.service.problem) - Number(!other.service.problem),
+  );
+  return [...new Set(degradedFirst.map(({ service: { name, problem } }) => (problem ? `▲ ${name}` : name)))];
 }
 
 /** The name, and below it the services if there is space. */
@@ -269,6 +272,7 @@ function nodeLabel(
   const text = `${node.mark ? `${MARK_SIGNS[node.mark]} ` : ''}${truncate(node.name)}`;
   const [first, ...others] = serviceNames(node, scene);
   const services = first && `${truncate(first)}${others.length > 0 ? ` +${others.length}` : ''}`;
+  const isDegraded = instancesOn([node], scene).some(({ service }) => service.problem);
   const gap = radius + (node.mark ? 8 : 6);
   const width = widthOf(text, 12);
   const both = services ? placer.placeBeside(position, gap, [Math.max(width, widthOf(services, 10.5)), 25]) : undefined;
@@ -281,7 +285,7 @@ function nodeLabel(
         {text}
       </text>
       {both && (
-        <text class="mesh-name services" x={x} y={y + 6}>
+        <text class={isDegraded ? 'mesh-name services degraded' : 'mesh-name services'} x={x} y={y + 6}>
           {services}
         </text>
       )}

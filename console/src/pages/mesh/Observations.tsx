@@ -2,13 +2,13 @@
 
 import type { JSX } from 'preact';
 
-import { Badge } from '../../components/Notice';
 import { count, pluralize, time } from '../../format';
-import { backlogOf, isBacklogHidden, sizeOf } from './health';
-import { byName, withoutAbsent, type Link } from './network';
-import { countPresent, instancesOn, isDrained, linkStateOf, observedAbsence, type LinkState } from './presence';
+import type { ServiceHealth } from '../../generated/meshstore/v1/presence_pb';
+import { backlogOf, backlogOfMailboxes, isBacklogHidden, sizeOf } from './health';
+import { withoutAbsent, type Link } from './network';
+import { countPresent, isDrained, linkStateOf, observedAbsence, type LinkState } from './presence';
 import type { Scene } from './scene';
-import { BacklogBadges, NodeLink, NodeLinks, PresenceBadge, RouteLink } from './widgets';
+import { BacklogBadges, NodeLink, NodeLinks, PresenceBadge, ReadyBadge, RouteLink } from './widgets';
 
 /** The maximum number of rows per section. The tables under the map have the rest. */
 const MAX_ROWS = 4;
@@ -130,25 +130,24 @@ export function Backlogs({ scene: { network, health } }: { scene: Scene }): JSX.
   );
 }
 
-export function Services({ scene }: { scene: Scene }): JSX.Element | null {
-  const byService = Map.groupBy(instancesOn(withoutAbsent(scene.network.nodes), scene), ({ service }) => service.name);
-  const services = [...byService].map(([name, instances]) => ({ name, instances })).toSorted(byName);
+/** Services with trouble come first. */
+export function Services({ scene: { health } }: { scene: Scene }): JSX.Element | null {
+  const isSound = ({ ready, degraded }: ServiceHealth): number => Number(ready > 0 && degraded === 0);
+  const services = health?.services.toSorted((one, other) => isSound(one) - isSound(other)) ?? [];
   if (services.length === 0) return null;
   return (
     <section>
       <h2>Services</h2>
-      <ul class="mesh-rows" aria-label="Services">
-        {services.slice(0, MAX_ROWS).map(({ name, instances }) => {
-          const ready = instances.filter(({ node, service }) => service.ready && !isDrained(node)).length;
-          return (
-            <li key={name}>
-              {name}
-              <Badge tone={ready === 0 ? 'bad' : ready < instances.length ? 'warning' : 'good'}>
-                {count(ready)} of {count(instances.length)} ready
-              </Badge>
-            </li>
-          );
-        })}
+      <ul class="mesh-rows wrapping" aria-label="Services">
+        {services.slice(0, MAX_ROWS).map((service) => (
+          <li key={service.name}>
+            {service.name}
+            <span class="mesh-badges">
+              <BacklogBadges backlog={backlogOfMailboxes([service])} />
+              <ReadyBadge service={service} />
+            </span>
+          </li>
+        ))}
       </ul>
       <More total={services.length} />
     </section>

@@ -5,6 +5,7 @@ import {
   Presence,
   ShowMeshHealthResponse_Health,
   type NodeHealth,
+  type ServiceHealth,
   type ServiceInfo,
 } from '../../generated/meshstore/v1/presence_pb';
 import { client } from '../../shell/api';
@@ -41,6 +42,8 @@ export interface MeshHealth {
   partitions: number;
   /** Keyed by node id. */
   nodes: Map<string, NodeHealth>;
+  /** Those that are advertised or have mail, in order of their names. */
+  services: ServiceHealth[];
 }
 
 export interface Absence {
@@ -72,8 +75,8 @@ interface HealthQuery {
 export function useHealth({ meshId, nodeCount, history, isPast }: HealthQuery): Read<MeshHealth | undefined> {
   const fetcher = async (call: { signal: AbortSignal }): Promise<MeshHealth | undefined> => {
     if (!meshId) return undefined;
-    const { health, partitions, nodes } = await client(Presence).showHealth({ meshId }, call);
-    return { summary: HEALTHS[health], partitions, nodes: new Map(nodes.map((node) => [node.nodeId, node])) };
+    const { health, partitions, nodes, services } = await client(Presence).showHealth({ meshId }, call);
+    return { summary: HEALTHS[health], partitions, nodes: new Map(nodes.map((node) => [node.nodeId, node])), services };
   };
   const everyMs = isPast ? undefined : Math.max(MIN_INTERVAL_MS, INTERVAL_PER_NODE_MS * nodeCount);
   return useRead(fetcher, [meshId], { everyMs, reloadOn: history });
@@ -103,9 +106,12 @@ export function absenceOf(node: Node, health: MeshHealth | undefined): Absence {
 
 /** The total backlog of these nodes, counting only the mailboxes that the user may read. */
 export function backlogOf(nodes: Node[], health: MeshHealth | undefined): Backlog {
+  return backlogOfMailboxes(nodes.flatMap(({ id }) => health?.nodes.get(id) ?? []));
+}
+
+export function backlogOfMailboxes(owners: (NodeHealth | ServiceHealth)[]): Backlog {
   const sum = { waiting: 0, parked: 0, dead: 0 };
-  for (const { id } of nodes) {
-    const backlog = health?.nodes.get(id)?.backlog;
+  for (const { backlog } of owners) {
     if (!backlog) continue;
     sum.waiting += Number(backlog.messages - backlog.parked);
     sum.parked += Number(backlog.parked);

@@ -4,7 +4,7 @@ import type { JSX } from 'preact';
 
 import { Badge, type Tone } from '../../components/Notice';
 import { count, time } from '../../format';
-import type { LinkReport } from '../../generated/meshstore/v1/presence_pb';
+import type { LinkReport, ServiceHealth } from '../../generated/meshstore/v1/presence_pb';
 import type { Read } from '../../shell/read';
 import {
   kindsIn,
@@ -132,7 +132,17 @@ export function BacklogBadges({ backlog }: { backlog: Backlog }): JSX.Element {
   );
 }
 
+export function ReadyBadge({ service: { instances, ready, degraded } }: { service: ServiceHealth }): JSX.Element {
+  if (instances === 0) return <Badge tone="bad">no instance</Badge>;
+  return (
+    <Badge tone={ready === 0 ? 'bad' : ready < instances || degraded > 0 ? 'warning' : 'good'}>
+      {count(ready)} of {count(instances)} ready{degraded > 0 && `, ${count(degraded)} degraded`}
+    </Badge>
+  );
+}
+
 export function ServiceBadge({ instance: { node, service } }: { instance: ServiceInstance }): JSX.Element {
+  if (service.problem) return <Badge tone={service.ready ? 'warning' : 'bad'}>degraded</Badge>;
   if (!service.ready) return <Badge tone="warning">not ready</Badge>;
   return isDrained(node) ? <Badge tone="warning">drained</Badge> : <Badge tone="good">ready</Badge>;
 }

@@ -65,6 +65,8 @@ pub enum Bug {
     BorderOpen,
     /// The origin of routed mail is taken from its destination.
     OriginMixedUp,
+    /// Mail for a service goes to the mailbox of its nearest instance.
+    TiedToInstance,
     /// A message that was claimed on its arrival is delivered although an earlier one should come first.
     HandoverOutOfTurn,
     /// A lost claim on a prefetched message counts as an attempt.
@@ -103,6 +105,7 @@ impl Bug {
             Self::RemovalForgotten => "removal-forgotten",
             Self::BorderOpen => "border-open",
             Self::OriginMixedUp => "origin-mixed-up",
+            Self::TiedToInstance => "tied-to-instance",
             Self::HandoverOutOfTurn => "handover-out-of-turn",
             Self::PrefetchCounted => "prefetch-counted",
         }

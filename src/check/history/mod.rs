@@ -8,9 +8,9 @@
 //! Each kind of history has its own file with its calls, its replies and a `check` function: `linearizable` (registers,
 //! one key at a time), `set`, `append` (transactions over lists), `bank`, `counter`, `messages`, `mailbox` (claims and
 //! hops), `session` (retried writes), `expiry` (session expiry), `freshness` (reads of all consistency modes),
-//! `journal` (transactions over several kinds of records), `topology` (changes and their stored history), `query`
-//! (index queries compared with full scans), `watch` (events of watchers), `lease` (leases and their keys), `lock`
-//! (fencing tokens), `jobs` (a queue with unique numbers), `constraints` (references between documents), `past`
+//! `services` (instances that fail), `journal` (transactions over several kinds of records), `topology` (changes and
+//! their stored history), `query` (index queries compared with full scans), `watch` (events of watchers), `lease` (leases
+//! and their keys), `lock` (fencing tokens), `jobs` (a queue with unique numbers), `constraints` (references between documents), `past`
 //! (historical reads), `presence` (processes that replace each other), `topics` (publications and ordering keys),
 //! `meshes` (the fate of mail while meshes change), `orders` (transactions that acknowledge). A checker that gives up
 //! returns [`Verdict::Unknown`], which counts as a failure.
@@ -33,6 +33,7 @@ pub mod orders;
 pub mod past;
 pub mod presence;
 pub mod query;
+pub mod services;
 pub mod session;
 pub mod set;
 pub mod topics;

@@ -35,6 +35,7 @@ mod presence;
 mod queries;
 mod recording;
 mod registers;
+mod services;
 mod sessions;
 mod sets;
 mod topics;

@@ -24,6 +24,7 @@ mod past;
 mod presence;
 mod query;
 mod register;
+mod services;
 mod session;
 mod set;
 mod topics;
@@ -234,6 +235,7 @@ pub fn all() -> Vec<Arc<dyn Workload>> {
         Arc::new(append::Append::new(append::Kind::Indexed)),
         Arc::<meshes::Meshes>::default(),
         Arc::<orders::Orders>::default(),
+        Arc::<services::Services>::default(),
     ]
 }
 

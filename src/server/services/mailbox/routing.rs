@@ -12,6 +12,7 @@ use meshstore_domain::{
     },
 };
 use meshstore_node::Node;
+use meshstore_platform::sabotage::Bug;
 use tokio::time::Instant;
 
 use super::{
@@ -37,7 +38,7 @@ struct Cached {
 impl MeshCache {
     /// The mailbox that gets a message for a service. Errors: those of [`Meshes::resolve`].
     pub(super) fn resolve(&self, node: &Node, view: &View, lookup: ServiceLookup<'_>) -> Result<String> {
-        if now(node).is_upgraded {
+        if now(node).is_upgraded && !Bug::TiedToInstance.is_on() {
             instances::mailbox_for(view, lookup)
         } else {
             self.current(node)?.resolve(view, lookup)

@@ -67,10 +67,10 @@ func TestAllWaysToSendTakeTheSameOptions(t *testing.T) {
 			for _, isDuplicate := range []bool{false, true} {
 				Equal(t, Must(from.Route(ctx, to, nil, 0, options("route")...))(t).Duplicate, isDuplicate)
 			}
-			if from == engine {
+			if from == engine && service == "" {
 				// Without a runner, forwarding is left to the program.
 				transit := Must(engine.Receive(ctx))(t)
-				Equal(t, []string{transit.Envelope.Headers["way"], transit.Envelope.Destination, transit.Service()}, []string{"route", "b", service})
+				Equal(t, []string{transit.Envelope.Headers["way"], transit.Envelope.Destination}, []string{"route", "b"})
 				Check(t, transit.Ack(ctx))
 			} else {
 				arrives("route")

@@ -85,7 +85,6 @@ func TestEnginesResolveAndCallServices(t *testing.T) {
 	b := startEngine(t, client, "b", meshstore.EngineOptions{})
 	c := startEngine(t, client, "c", meshstore.EngineOptions{})
 	Fails(t, ErrorOf(a.RequestService(ctx, "billing", nil, Patience)), meshstore.ErrNotFound, "billing")
-	Fails(t, ErrorOf(a.SendToService(ctx, "billing", nil)), meshstore.ErrNotFound, "billing")
 	billing := meshstore.Service{Name: "billing", Port: 8443, Tags: []string{"v2"}}
 	Check(t, b.Advertise(billing))
 	Check(t, c.Advertise(billing))

@@ -1,5 +1,7 @@
 """Advertising, resolving and addressing services."""
 
+import pytest
+
 from waiting import until_equal
 
 # From a, the nearest is d, then c, then b. The only path to b is through c.
@@ -63,7 +65,44 @@ def test_mail_for_a_service_goes_to_the_nearest_usable_instance(new_mesh, progra
     c.declare("advertise billing unready")
     is_served_by("b", b)
     c.declare("link b down")
-    assert a.attempt("send @billing unreachable").startswith("error not-found")
+    assert a.attempt("request @billing unreachable 50000").startswith("error not-found")
+
+
+def test_mail_waits_for_an_instance_with_its_tag(new_mesh, program):
+    mesh = new_mesh("ab", {"a-b": 1})
+    a, b = mesh.start_all(program, "ab")
+    a.do("send @v1.billing old")
+    a.do("send @v2.billing new")
+    assert a.attempt("request @billing now 50000").startswith("error not-found")
+    b.declare("advertise billing ready")
+    assert b.wait_for("got") == "got new attempt=1 hops=0 service=billing"
+    assert mesh.db.mailbox(f"services/{mesh.name}/v1.billing").status().ready == 1
+
+
+@pytest.mark.parametrize("fault", ["kill", "freeze"])
+def test_the_next_instance_gets_what_a_failed_one_has_claimed(new_mesh, program, fault):
+    mesh = new_mesh("abcd", ROUTES)
+    a, c, d = mesh.start_all(program, "acd")
+    d.declare("advertise billing ready")
+    a.do("send @billing sleep:1500")
+    d.wait_for("got sleep:1500")
+    getattr(d, fault)()
+    c.declare("advertise billing ready")
+    assert a.do("request @billing echo:paid 50000") == f"{mesh.address('c')} paid"
+    c.wait_for("got sleep:1500 attempt=2")
+
+
+def test_an_instance_whose_handlers_hang_is_left_out_until_they_return(new_mesh, program):
+    mesh = new_mesh("abcd", ROUTES)
+    a, _, _, d = start_billing(mesh, program)
+    until_equal(lambda: a.resolve("billing"), list("dcb"))
+    # One for each handler, until just before its timeout.
+    mesh.send("d", "sleep:7900", "sleep:7901")
+    d.wait_for("got sleep:7900")
+    d.wait_for("got sleep:7901")
+    assert a.do("request @billing echo:paid 50000") == f"{mesh.address('c')} paid"
+    until_equal(lambda: a.resolve("billing"), list("cb"))
+    until_equal(lambda: a.resolve("billing"), list("dcb"))
 
 
 def test_an_invalid_declaration_is_rejected_and_changes_nothing(new_mesh, program):

@@ -50,7 +50,7 @@ class Envelope:
 
 @dataclass(frozen=True)
 class Service:
-    """A receiver that resolves to the nearest instance of a service in the sender's mesh. Only engines can send to it."""
+    """A service in the sending engine's mesh, as `NAME` or `TAG.NAME`. Its nearest free instance gets the message."""
 
     name: str
 

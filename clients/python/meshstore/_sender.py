@@ -42,7 +42,7 @@ class Sender(Handle[M]):
     async def send(
         self, receiver: str | Service, content: bytes | str, *, id: str = "", **options: Unpack[MailOptions]
     ) -> Sent:
-        """Puts a message of up to 64 MiB, or 1 MiB with a `dedup_key`, into a mailbox, or that of a service's nearest instance.
+        """Puts a message of up to 64 MiB, or 1 MiB with a `dedup_key`, into a mailbox, or that of a service.
 
         Raises `QuotaExceeded` if the receiving mailbox is full and refuses senders.
         """

@@ -87,7 +87,7 @@ def test_a_runner_routes_to_a_service_with_the_options_of_send(db, name, line): 
         assert [first.route(node, "order", **options).duplicate for node in (line[2], line[2])] == [False, True]
         until(lambda: len(arrived) == 2)
     assert [(one.service, one.envelope.hops, one.envelope.headers["a"]) for one in arrived] == [
-        ("billing", 2, "1"),
+        ("billing", 0, "1"),
         (None, 2, "1"),
     ]
 

@@ -101,7 +101,7 @@ pub struct Mail {
     pub forwards: String,
     /// Whether forwarded mail has content and an id of its own.
     pub replaces_content: bool,
-    /// The target service. An engine sends the message to its nearest instance, so the message names no receiver.
+    /// The target service, as `NAME` or `TAG.NAME`. The message then names no receiver.
     /// Empty: none.
     pub service: String,
 }
@@ -125,7 +125,7 @@ impl Mail {
         mail
     }
 
-    /// A message from an engine to the nearest instance of a service in its mesh.
+    /// A message from an engine to a service in its mesh. It waits until an instance takes it.
     pub fn for_service(from: impl Into<String>, service: impl Into<String>, content: impl Into<Bytes>) -> Self {
         Self { service: service.into(), ..Self::new(from, "", content) }
     }

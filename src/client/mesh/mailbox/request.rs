@@ -27,12 +27,12 @@ const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(1);
 pub enum Recipient {
     /// A mailbox; for an engine, the node of its mesh with this name.
     Mailbox(String),
-    /// The nearest instance of a service in the engine's mesh.
+    /// A service in the engine's mesh.
     Service(String),
 }
 
 impl Recipient {
-    /// The nearest instance of a service in the engine's mesh.
+    /// A service in the engine's mesh: `NAME`, or `TAG.NAME` for its instances with a tag. The nearest that is free gets the message.
     pub fn service(name: impl Into<String>) -> Self {
         Self::Service(name.into())
     }

@@ -30,8 +30,8 @@ func WithDedupKey(key string) SendOption {
 	return func(message *Message) { message.DedupKey = key }
 }
 
-// ToService makes the receiver the name of a service of the sender's mesh, whose nearest instance gets the message. The call fails
-// with ErrNotFound if there is none. Publish does not take this option.
+// ToService makes the receiver the name of a service of the sender's mesh, or TAG.NAME. Its nearest free instance gets the
+// message. Without an instance, a message waits, and a request fails with ErrNotFound. Publish does not take this option.
 func ToService() SendOption {
 	return func(message *Message) { message.Service, message.To = orDefault(message.Service, message.To), "" }
 }

@@ -36,8 +36,7 @@ type Message struct {
 	Delay time.Duration `json:"delay,omitempty"`
 	// TTL makes the message expire this long after it is sent, wherever it is by then.
 	TTL time.Duration `json:"ttl,omitempty"`
-	// Service, instead of To, sends an engine's message to the nearest instance of a service of its mesh. Sending fails with
-	// ErrNotFound if the service has no instance.
+	// Service, instead of To, sends an engine's message to a service of its mesh. It waits until an instance takes it.
 	Service string `json:"service,omitempty"`
 }
 

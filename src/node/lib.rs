@@ -65,7 +65,7 @@ pub use monitor::{
 pub use read::pages::PagedViews;
 use tokio::{sync, task::JoinHandle, time::Instant};
 pub use watch::{
-    Activity, Group, Hub, Listener, NextChanges, Offer, Piece, Queue, Queues, WatchCounts, Watcher,
+    Acceptance, Activity, Group, Hub, Listener, NextChanges, Offer, Piece, Queue, Queues, WatchCounts, Watcher,
     is_from_earlier_epoch,
 };
 pub use write::{

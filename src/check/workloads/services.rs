@@ -68,7 +68,7 @@ fn star() -> Spec {
         target: node(at),
         change: RouteChange {
             bidirectional: Some(true),
-            cost: Some(if at < 3 { 1.0 } else { 2.0 }),
+            cost: Some(if at < 3 { 1 } else { 2 }),
             ..RouteChange::default()
         },
     };

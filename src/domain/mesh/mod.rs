@@ -23,6 +23,6 @@ pub mod node_state;
 pub mod retention;
 pub mod route;
 pub mod state;
-mod table;
+pub(crate) mod table;
 pub mod transaction;
 pub(super) mod watch;

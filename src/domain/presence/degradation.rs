@@ -19,7 +19,7 @@ use meshstore_core::{
 
 use super::{
     engine::{self, Problem, StoredEngine},
-    instances,
+    meshes::Meshes,
 };
 use crate::{
     Write,
@@ -34,6 +34,8 @@ const PAUSE_MS: u64 = 500;
 pub trait Consumers: Send {
     /// How long ago a consumer of a mailbox last asked this node for mail, if one has.
     fn silence(&self, mailbox: &str) -> Option<Duration>;
+    /// All meshes, as this node has lately read them.
+    fn meshes(&self) -> Result<Arc<Meshes>>;
     /// Whether all nodes can read the marks.
     fn is_upgraded(&self) -> bool;
 }
@@ -66,14 +68,15 @@ impl<C: Consumers> Degradation<C> {
         for advertiser in advertisers.iter() {
             problems.push(self.own_problems(view, advertiser, wall_ms)?);
         }
-        for (Advertiser { node_id, engine, revision }, own) in advertisers.iter().zip(&problems) {
+        for (advertiser, own) in advertisers.iter().zip(&problems) {
+            let Advertiser { node_id, engine, revision } = advertiser;
             let mut next = own.clone();
             for (name, problem) in next.iter_mut().filter(|(_, problem)| **problem == Problem::Stalled) {
                 let others = advertisers
                     .iter()
                     .zip(&problems)
                     .filter(|(other, problems)| other.engine.mesh_id == engine.mesh_id && !problems.contains_key(name));
-                if is_replaceable(view, engine, name, others.map(|(other, _)| other))? {
+                if is_replaceable(&*self.consumers.meshes()?, advertiser, name, others.map(|(other, _)| other)) {
                     *problem = Problem::Withheld;
                 }
             }
@@ -115,27 +118,28 @@ impl<C: Consumers> Degradation<C> {
     }
 }
 
-/// Whether healthy instances are left for all callers of an engine's service. Otherwise it stays in use: if all instances are
+/// Whether all callers of an engine's service can reach healthy instances instead. Otherwise it stays in use: if all instances are
 /// overloaded, removing them would make that an outage.
 fn is_replaceable<'a>(
-    view: &View,
-    engine: &StoredEngine,
+    meshes: &Meshes,
+    Advertiser { node_id, engine, .. }: &Advertiser,
     name: &str,
     others: impl Iterator<Item = &'a Advertiser>,
-) -> Result<bool> {
+) -> bool {
+    let Some(mesh) = meshes.get(&engine.mesh_id) else { return false };
     let own = engine.offered();
     let mut uncovered: Vec<_> =
         own.iter().filter(|service| service.name == name).flat_map(Service::selectors).collect();
     for other in others.filter(|other| other.engine.has_handler) {
         let offered = other.engine.offered();
-        if offered.iter().any(|service| service.name == name) && !instances::is_drained(view, &other.node_id)? {
+        if offered.iter().any(|service| service.name == name) && mesh.can_stand_in(&other.node_id, node_id) {
             uncovered.retain(|selector| !offered.iter().any(|service| selector.matches(service)));
         }
         if uncovered.is_empty() {
-            return Ok(true);
+            return true;
         }
     }
-    Ok(false)
+    false
 }
 
 /// The engines that have services. They are read again only after one of them has changed.

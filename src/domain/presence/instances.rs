@@ -66,7 +66,7 @@ pub fn served_by(view: &View, address: &str, lease: u64) -> Result<Option<Vec<St
     Ok(Some(mailboxes))
 }
 
-pub(super) fn is_drained(view: &View, node_id: &str) -> Result<bool> {
+fn is_drained(view: &View, node_id: &str) -> Result<bool> {
     Ok(matches!(item::read(view, node_id)?, Some(Item::Node(node)) if node.status == DRAINED))
 }
 

@@ -71,12 +71,13 @@ pub struct Mesh {
     all_hops: OnceLock<HopTable>,
     /// Cached routing tables, by the name of the source node.
     routes: Mutex<HashMap<String, Arc<RoutingTable>>>,
-    /// Cached instances, by the id of the sender and the selector.
-    ranks: Mutex<HashMap<(Option<String>, String), Arc<Ranks>>>,
+    ranks: Mutex<CachedRanks>,
 }
 
 /// The instances of a service, by the ids of their nodes. Each has the number of shorter distances at which there are others.
 type Ranks = BTreeMap<String, u32>;
+/// By the id of the sender and the selector.
+type CachedRanks = HashMap<(Option<String>, String), Arc<Ranks>>;
 
 impl Meshes {
     /// Reads all meshes in one pass.
@@ -269,6 +270,14 @@ impl Mesh {
         }
         cached.insert(name.into(), Arc::clone(&routes));
         routes
+    }
+
+    /// Whether the node with the first id is not drained, and whoever reaches the second reaches it, too.
+    pub(super) fn can_stand_in(&self, node_id: &str, for_id: &str) -> bool {
+        let ends = self.graph.nodes.get(node_id).zip(self.graph.nodes.get(for_id));
+        ends.is_some_and(|(node, other)| {
+            node.status != DRAINED && self.hops().cost(&self.routes_from(&other.name), &node.name).is_some()
+        })
     }
 
     /// The nodes with a handler for a service that a sender can reach.

@@ -53,7 +53,7 @@ use self::{
 };
 pub use self::{
     message_cache::Piece,
-    queues::{Activity, Listener, Offer, Queue, Queues},
+    queues::{Acceptance, Activity, Listener, Offer, Queue, Queues},
     ring::{Group, NextChanges, is_from_earlier_epoch},
 };
 use crate::{Node, read::EmptySource};

@@ -26,7 +26,7 @@ impl Handovers {
                 arrival.claim(payload, node.log_time_ms() + claim_ms);
             }
         }
-        let acknowledged = mailbox::acknowledged(guards, &transaction.then);
+        let acknowledged = mailbox::acknowledged(&guards.compares, &transaction.then);
         Self { claimed, requeued: mailbox::requeued(&transaction.then), acknowledged }
     }
 

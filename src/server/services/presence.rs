@@ -43,7 +43,7 @@ use tonic::Response;
 use super::{
     handlers::{self, RpcResult},
     lock::operations::wait_deadline_within,
-    mailbox,
+    mailbox::{self, routing::MeshCache},
     topology::find,
 };
 use crate::{
@@ -271,15 +271,28 @@ impl handlers::Presence for Presence {
 }
 
 /// What a leader sees of the engines that consume from it.
-pub(crate) struct ObservedConsumers(pub(crate) Node);
+pub(crate) struct ObservedConsumers {
+    node: Node,
+    meshes: MeshCache,
+}
+
+impl ObservedConsumers {
+    pub(crate) fn new(node: Node) -> Self {
+        Self { node, meshes: MeshCache::default() }
+    }
+}
 
 impl Consumers for ObservedConsumers {
     fn silence(&self, mailbox: &str) -> Option<Duration> {
-        self.0.watches().queues().silence(mailbox.as_bytes())
+        self.node.watches().queues().silence(mailbox.as_bytes())
+    }
+
+    fn meshes(&self) -> Result<Arc<Meshes>> {
+        self.meshes.recent(&self.node)
     }
 
     fn is_upgraded(&self) -> bool {
-        mailbox::now(&self.0).is_upgraded
+        mailbox::now(&self.node).is_upgraded
     }
 }
 

@@ -1,21 +1,18 @@
 //! Requests.
 
-use std::collections::BTreeSet;
-
 use meshstore::{
     Error,
     client::{
         Delivery, Transaction,
         mailbox::{Mail, MailTransaction, Recipient},
-        presence::{DRAINED, Link},
-        run::{RunOptions, Service},
+        run::RunOptions,
     },
 };
 use meshstore_api::proto::v1::{RequestReplyRequest, mailbox_client::MailboxClient, request_reply_response::State};
 use meshstore_test_support::nodes::Nodes;
 use tokio::time::{sleep, timeout};
 
-use super::{HOUR, MINUTE, Running, SECOND, SQUARE, with_mesh};
+use super::{HOUR, MINUTE, SECOND, with_mesh};
 use crate::contract::harness::wire_of;
 
 #[test]

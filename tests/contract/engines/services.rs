@@ -241,11 +241,16 @@ fn an_instance_needs_its_grant_at_the_start_and_for_as_long_as_it_serves() {
         shop.engine.send(billing(), vec![7; 2 << 20]).await.unwrap();
         let large = near.next().await;
         assert_eq!((large.message().content.len(), &*large.message().to), (2 << 20, "near"));
+        assert_eq!(shop.engine.request(billing(), "price", MINUTE).await.unwrap().from, "near");
+        near.next().await;
+        until("the acknowledgements", async || (lab.health().await.services[0].backlog?.messages == 0).then_some(()))
+            .await;
         let directly = restricted.mailbox("services/lab/billing").receive(1, SECOND).await;
         assert!(matches!(directly, Err(Error::PermissionDenied(_))), "{directly:?}");
 
         lab.client.policy().revoke("service/billing", GRANT.parse().unwrap()).await.unwrap();
-        shop.engine.send(billing(), "secret").await.unwrap();
+        let secret = shop.engine.send(billing(), "secret").await.unwrap();
+        assert!(matches!(restricted.messages().delete(&secret).await, Err(Error::PermissionDenied(_))));
         until_resolved(&shop, &[]).await;
         assert!(lab.node("near").await.services[0].problem.contains(GRANT));
         assert!(matches!(shop.engine.request(billing(), "", MINUTE).await, Err(Error::NotFound { .. })));
@@ -285,6 +290,49 @@ fn a_stalled_instance_is_withheld_while_another_is_healthy_and_returns_by_itself
 }
 
 #[test]
+fn a_stalled_instance_stays_in_use_while_no_path_leads_to_another() {
+    with_mesh(LINE, async |lab| {
+        let [shop, far] = lab.start_all(["shop", "far"]).await;
+        let mut near = Gated::start(&lab.client, "near", Service::new("billing")).await;
+        advertise(&far, true).await;
+        shop.engine.send(billing(), "").await.unwrap();
+        near.taken.recv().await.unwrap();
+        until_resolved(&shop, &["far"]).await;
+        far.engine.report_link("near", Link::down()).unwrap();
+        until_resolved(&shop, &["near"]).await;
+    });
+}
+
+#[test]
+fn routed_mail_that_is_relayed_to_a_service_reaches_its_handler() {
+    with_mesh(LINE, async |lab| {
+        let [shop, mut far] = lab.start_all(["shop", "far"]).await;
+        let mut gateway = Gated::start(&lab.client, "near", Service::new("gateway")).await;
+        advertise(&far, true).await;
+        shop.engine.route("near", "order", None).await.unwrap();
+        gateway.taken.recv().await.unwrap().relay("services/lab/billing").await.unwrap();
+        assert_eq!(far.next().await.service(), Some("billing"));
+    });
+}
+
+#[test]
+fn the_deduplication_window_is_that_of_the_service() {
+    with_mesh(LINE, async |lab| {
+        let shop = lab.start("shop").await;
+        let mailbox = lab.client.mailbox("services/lab/billing");
+        mailbox
+            .configure(MailboxSettings { dedup_window_ms: Some(1_000), ..MailboxSettings::default() })
+            .await
+            .unwrap();
+        for _ in 0..2 {
+            shop.engine.send(billing(), Mail::of("order").with_dedup_key("once")).await.unwrap();
+            sleep(5 * SECOND).await;
+        }
+        assert_eq!(mailbox.status().await.unwrap().ready, 2);
+    });
+}
+
+#[test]
 fn the_mail_and_settings_of_a_service_outlast_a_rename_and_stay_in_its_mesh() {
     with_mesh(LINE, async |lab| {
         let mut other = spec("stranger");
@@ -304,7 +352,7 @@ fn the_mail_and_settings_of_a_service_outlast_a_rename_and_stay_in_its_mesh() {
         let delivery = near.taken.recv().await.unwrap();
         let mesh_id = lab.client.topology().graph(MESH).await.unwrap().mesh_id;
         let rename = MeshChange { name: Some("shop".into()), ..MeshChange::default() };
-        lab.client.topology().modify_mesh(&mesh_id, rename).await.unwrap();
+        lab.client.topology().modify_mesh(&mesh_id, rename, None).await.unwrap();
 
         delivery.nack(SECOND).await.unwrap();
         let mailbox = lab.client.mailbox("services/shop/billing");

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use meshstore_api::{
     Result, limits,
     model::{
-        Entry, Key, Record,
+        Entry, Key,
         keyspace::{INDEX_MESSAGE_CLAIMED, INDEX_MESSAGE_READY},
         transaction::Operation,
     },
@@ -84,7 +84,7 @@ pub fn sender_if_next(view: &View, mailbox: &str, key: &Key, value: &Bytes) -> R
     if lengths.of(INDEX_MESSAGE_READY) > 0 || lengths.of(INDEX_MESSAGE_CLAIMED) >= limits::MAILBOX_CLAIMS as u64 {
         return Ok(None);
     }
-    Ok(Some(MessageRecord::decode(view, key, &Record { value: value.clone(), ..Record::default() })?.from))
+    Ok(Some(MessageRecord::of_put(view, key, value)?.from))
 }
 
 /// Whether a claimed message may have been handed over although a consumer would not have claimed it: it has expired, or another must

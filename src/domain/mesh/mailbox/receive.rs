@@ -239,6 +239,7 @@ fn deliver(
         stored.value.envelope.headers.insert(SERVICE_HEADER.into(), name.into());
         // Consumers settle a message through the mailbox that it names.
         stored.value.to.clone_from(&request.mailbox);
+        stored.value.envelope.destination.clear();
     }
     let Deliveries { token, count: delivery_count, excused: excused_deliveries, .. } = *claim;
     Ok(ClaimedMessage { stored, token, delivery_count, excused_deliveries, claim_ms })

@@ -7,6 +7,8 @@ mod deferred;
 pub(super) mod index;
 pub(super) mod record;
 
+use std::collections::HashSet;
+
 pub use deferred::CompleteIndexes;
 pub use index::Parties;
 use meshstore_api::{
@@ -17,6 +19,7 @@ use meshstore_api::{
         Key, Record, keyspace, kind,
         mail::request_of,
         mesh::{Message, MessageFilter, Page, PageRequest, Stored},
+        service::Selector,
         transaction::{Compare, NumberField, Operation, Put, Relation},
     },
     redact,
@@ -186,14 +189,23 @@ pub(super) fn decode(view: &View, key: &Key, record: &Record) -> Result<Stored<M
 
 /// Calls `check` with the parties of each existing message that a write overwrites or deletes, and adds guards that these
 /// messages are not overwritten in the meantime. Errors: those of `check`.
+///
+/// It leaves out what the write takes from the queue of a service. An instance is no party of such a message: its claim is its authority.
 pub fn check_replaced(view: &View, write: &mut Write, check: impl Fn(&Parties) -> Result<()>) -> Result<()> {
+    let queue_guards = write.guards.iter().filter_map(|guard| match guard {
+        Compare::HasEntry { key, entry } if entry.is_queued() => Some(key.clone()),
+        _ => None,
+    });
+    let dequeued: HashSet<Key> = queue_guards.collect();
     for operation in &write.transaction.then {
         let (Operation::Put { key, .. } | Operation::Delete { key }) = operation else { continue };
         if key.scope() != TABLE.scope() {
             continue;
         }
         let record = view.record(key)?;
-        if let Some(parties) = record.as_ref().and_then(|record| Parties::of(&record.entries)) {
+        if let Some(parties) = record.as_ref().and_then(|record| Parties::of(&record.entries))
+            && !(dequeued.contains(key) && Selector::of_mailbox(&parties.to).is_some())
+        {
             check(&parties)?;
         }
         write.guards.push(not_overwritten(key.clone(), record.map_or(0, |record| record.mod_revision)));
@@ -211,7 +223,7 @@ pub fn check_overwrites(view: &View, write: &mut Write) -> Result<()> {
         }
         let existing = view.record(key)?;
         if let Some(record) = &existing
-            && !MessageRecord::read(view, key, record)?.has_parties_of(&MessageRecord::of_put(view, key, put)?)
+            && !MessageRecord::read(view, key, record)?.has_parties_of(&MessageRecord::of_put(view, key, &put.value)?)
         {
             if !has_failed_precondition(view, &write.transaction.compares)? {
                 return Err(Error::already_exists(kind::MESSAGE, String::from_utf8_lossy(&key.user_bytes())));

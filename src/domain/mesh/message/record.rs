@@ -9,7 +9,7 @@ use bytes::Bytes;
 use meshstore_api::{
     Error, Result,
     error::Fault,
-    model::{Key, Record, ScopeId, keyspace, mail::Envelope, mesh::LargeContent, transaction::Put},
+    model::{Key, Record, ScopeId, keyspace, mail::Envelope, mesh::LargeContent},
     redact,
 };
 use meshstore_core::{View, view::Source};
@@ -170,8 +170,8 @@ impl MessageRecord {
     }
 
     /// Decodes the value that a write is about to store.
-    pub(super) fn of_put(view: &View, key: &Key, put: &Put) -> Result<Self> {
-        Self::decode_value(&put.value).map_err(|error| damaged(view, key, &error))
+    pub(in crate::mesh) fn of_put(view: &View, key: &Key, value: &[u8]) -> Result<Self> {
+        Self::decode_value(value).map_err(|error| damaged(view, key, &error))
     }
 
     /// Whether both messages have the same sender and receiver: for this hop, and for their whole way.

@@ -35,7 +35,7 @@ use tokio::time::{Instant, sleep};
 use super::{now, routing::MeshCache, sabotage};
 use crate::execution::{
     Caller, Decision, DependsOn, Done, change,
-    permissions::{Grantee, Permit},
+    permissions::Permit,
     results::{Keep, change_with_result},
     transactions::Target,
 };

@@ -58,7 +58,7 @@ impl MeshCache {
     }
 
     /// The current meshes. If they are large, a slightly stale cached copy may be returned.
-    fn recent(&self, node: &Node) -> Result<Arc<Meshes>> {
+    pub(in crate::services) fn recent(&self, node: &Node) -> Result<Arc<Meshes>> {
         match self.cached() {
             Some(Cached { meshes, read_at }) if millis(read_at.elapsed()) < meshes.max_lag_ms() => Ok(meshes),
             _ => self.current(node),

@@ -86,6 +86,8 @@ impl Deduplication {
 fn key(mail: &Mail, to: &str) -> Key {
     let Message { from, envelope, .. } = &mail.message;
     let names = match (envelope.subject.as_str(), envelope.destination.as_str()) {
+        // Below the feature level 27, a duplicate may be in the mailbox of another instance.
+        _ if !mail.service.is_empty() => index::names_key(&[&format!("service/{}", mail.service), from]),
         ("", destination) if to == from && !destination.is_empty() => index::names_key(&[to, from, destination]),
         ("", _) => index::names_key(&[to, from]),
         (subject, _) => index::names_key(&["", subject, from]),

@@ -301,11 +301,7 @@ impl WriteBuilder<'_> {
         let PreparedMail { mail, has_chosen_id, upload, .. } = prepared;
         let Message { id, from, to, content, timestamp, .. } = &mail.message;
         let to = owners::receiver(self.view, &mut self.write, &self.context.mesh, from, to)?;
-        // Below the feature level 27, a duplicate may be in the mailbox of another instance.
-        let service = (!mail.service.is_empty()).then(|| format!("service/{}", mail.service));
-        if let Some(earlier) =
-            self.deduplication.check(self.view, &mut self.write, mail, service.as_ref().unwrap_or(&to))?
-        {
+        if let Some(earlier) = self.deduplication.check(self.view, &mut self.write, mail, &to)? {
             return Ok(earlier);
         }
         let body = upload.map_or_else(|| Body::Inline(content.clone()), Body::Upload);
@@ -319,6 +315,10 @@ impl WriteBuilder<'_> {
         match mail.forwards.is_empty() {
             true => self.resolve_reply_address(&mut record)?,
             false => self.inherit_from_forwarded(mail, &mut record)?,
+        }
+        // Routed mail that is relayed to a service has arrived, whichever instance takes it.
+        if Selector::of_mailbox(&record.to).is_some() {
+            record.envelope.destination.clear();
         }
         // The destination stays that node, whatever it is called when the message gets there.
         if !record.envelope.destination.is_empty()

@@ -16,9 +16,8 @@ use meshstore_api::{
     error::Fault,
     limits,
     model::{
-        Entry, Key, Principal, Record, ScopeId,
+        Entry, Key, Record, ScopeId,
         document::Permission,
-        identity::Roles,
         key::prefix_end,
         keyspace::{self, INDEX_SUBSCRIPTION_DECLARED, INDEX_SUBSCRIPTION_MAILBOX},
         kind,
@@ -41,7 +40,7 @@ use crate::{
         mailbox::{check_mailbox, entry},
         message::{self, index},
     },
-    policy::{self, Holder},
+    policy::Holder,
     topology::{owners, tombstone::Tombstone},
 };
 
@@ -400,7 +399,7 @@ mod tests {
 
     #[test]
     fn a_subscriber_has_exactly_these_bytes() {
-        let subscriber = Holder::new(&Principal::Person("a".into()), &["r".to_owned()].into());
+        let subscriber = Holder::new(&meshstore_api::model::Principal::Person("a".into()), &["r".to_owned()].into());
         let Operation::Put { put, .. } = put(&Subscription::new("m", "a"), Some(&subscriber), 0) else { panic!() };
         assert_eq!(put.entries[0].payload.as_ref(), b"\x08person/a\x01\x01r");
     }

@@ -24,7 +24,7 @@ use meshstore_domain::{
     },
     presence::instances,
 };
-use meshstore_node::{Listener, Node, Offer};
+use meshstore_node::{Acceptance, Listener, Node, Offer};
 use meshstore_platform::sabotage::Bug;
 use tokio::sync::oneshot;
 
@@ -124,8 +124,8 @@ impl Planner {
         };
         self.own.queue.note_demand();
         if let Some(permit) = &call.caller.permit {
-            let is_granted = |(_, selector): (_, Selector<'_>)| permit.allows(&service::rule(selector.name));
-            mailboxes.retain(|mailbox| Selector::of_mailbox(mailbox).is_some_and(is_granted));
+            let is_granted = |Selector { name, .. }: Selector<'_>| permit.allows(&service::rule(name));
+            mailboxes.retain(|mailbox| Selector::of_mailbox(mailbox).is_some_and(|(_, selector)| is_granted(selector)));
         }
         if !self.services.iter().map(|(source, _)| &source.mailbox).eq(&mailboxes) {
             let follow = |mailbox: &String| {
@@ -236,7 +236,7 @@ impl Planner {
             Ok(meshes.rank(node, &view, mailbox, &instance, &sender)? == 0)
         };
         let (written, handover) = oneshot::channel();
-        let takes_from_others = call.is_instance.then(|| Arc::new(is_nearest) as _);
+        let takes_from_others = call.is_instance.then(|| Arc::new(is_nearest) as Acceptance);
         Ok(Some((Offer { payload, claim_ms, written, takes_from_others }, handover)))
     }
 }

@@ -38,6 +38,8 @@ pub(super) struct KnownClaims {
     /// The calls and the leases that may hold claims: those found by the last survey, and those added since.
     pub(super) request_ids: HashSet<u64>,
     leases: HashSet<u64>,
+    /// The calls added since the last survey. The view of the next may be older than their claims, since each owner opens its own.
+    added: HashSet<u64>,
     /// The term of the last survey, and its end of life.
     last_survey: Option<(u64, Instant)>,
     /// Whether the next claim begins with the delayed messages.
@@ -76,6 +78,7 @@ impl KnownClaims {
     /// Notes that a call may have claims.
     pub(super) fn add_holder(&mut self, request: &Receive) {
         self.request_ids.insert(request.request_id);
+        self.added.insert(request.request_id);
         self.leases.insert(request.lease);
     }
 
@@ -100,6 +103,7 @@ impl KnownClaims {
         }
         let mut survey = receive::survey(view, mailbox)?;
         self.request_ids = std::mem::take(&mut survey.request_ids);
+        self.request_ids.extend(self.added.drain());
         self.leases = std::mem::take(&mut survey.leases);
         // One step may not requeue all orphaned claims, so the next one must scan again.
         self.last_survey = (!survey.has_orphans()).then(|| (term, Instant::now() + SURVEY_LIFETIME));

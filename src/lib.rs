@@ -200,8 +200,8 @@ pub mod client {
     /// a handler, and survive any outage of the store.
     pub mod run {
         pub use meshstore_client::run::{
-            EngineOptions, EngineRunner, HandlerError, Instance, MailboxRunner, PresenceLease, Resolved, RunOptions,
-            RunStatus, Service, StopReason, Undeliverable,
+            EngineOptions, EngineRunner, HandlerError, Instance, MailboxRunner, OutboxStatus, PresenceLease,
+            RefusedMail, Resolved, RunOptions, RunStatus, Service, StopReason, Undeliverable,
         };
     }
 

@@ -23,6 +23,8 @@ pub const UPLOAD_TTL_MS: u64 = 600_000;
 pub const RETENTION_AGE_MIN_MS: u64 = 1_000;
 /// Most messages that one call sends, receives or acknowledges.
 pub const MAILBOX_BATCH: usize = 1_000;
+/// Most outbox cursors of one sender. A new one replaces the one that was moved longest ago.
+pub const OUTBOX_CURSORS: usize = 64;
 /// Most claims in one mailbox. Further messages wait until a claim ends.
 pub const MAILBOX_CLAIMS: usize = 10_000;
 /// Shortest claim on a message, in milliseconds of log time.

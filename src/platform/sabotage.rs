@@ -67,6 +67,8 @@ pub enum Bug {
     OriginMixedUp,
     /// Mail for a service goes to the mailbox of its nearest instance.
     TiedToInstance,
+    /// A batch of an outbox is sent without its cursor, so that a retry sends it again.
+    CursorNotMoved,
     /// A message that was claimed on its arrival is delivered although an earlier one should come first.
     HandoverOutOfTurn,
     /// A lost claim on a prefetched message counts as an attempt.
@@ -106,6 +108,7 @@ impl Bug {
             Self::BorderOpen => "border-open",
             Self::OriginMixedUp => "origin-mixed-up",
             Self::TiedToInstance => "tied-to-instance",
+            Self::CursorNotMoved => "cursor-not-moved",
             Self::HandoverOutOfTurn => "handover-out-of-turn",
             Self::PrefetchCounted => "prefetch-counted",
         }

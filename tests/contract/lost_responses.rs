@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::cases::leader;
 
 /// Calls served by the leader that are not session writes.
-const SESSIONLESS_CALLS: [&str; 14] = [
+const SESSIONLESS_CALLS: [&str; 15] = [
     // A retry creates a second session or transaction, which is never used and expires.
     "Session/OpenSession",
     "Storage/BeginTransaction",
@@ -30,6 +30,8 @@ const SESSIONLESS_CALLS: [&str; 14] = [
     "Mailbox/Route",
     // A request is deduplicated by its own id; `engines::requests` tests its retries.
     "Mailbox/Request",
+    // A batch is deduplicated by its cursor; `engines::outbox_cursors` tests its retries.
+    "Mailbox/SendFromOutbox",
     // These calls change the Raft membership; `cluster::members` tests their retries.
     "Cluster/AddMember",
     "Cluster/RemoveMember",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import threading
 import time
@@ -14,6 +15,7 @@ ERROR_CLASSES = {
     meshstore.Refused: "refused",
     meshstore.DeadlineExceeded: "timeout",
     meshstore.OutcomeUnknown: "timeout",
+    meshstore.QuotaExceeded: "full",
 }
 
 
@@ -62,6 +64,11 @@ def execute(engine: meshstore.EngineRunner, line: str) -> str:
             engine.send(recipient(to), content)
         case ["route", to, content, ttl]:
             engine.route(to, content, ttl=seconds(ttl))
+        case ["publish", subject, content]:
+            engine.publish(subject, content)
+        case ["outbox"]:
+            status = engine.outbox_status
+            return "" if status is None else str(status.messages)
         case ["request", to, content, timeout]:
             reply = engine.request(recipient(to), content, timeout=seconds(timeout))
             return f"{reply.sender} {reply.content.decode()}"
@@ -108,6 +115,10 @@ def main(endpoints: str, mesh: str, node: str, cache: str | None = None) -> None
         ttl=4,
         claim_time=2,
         cache=cache,
+        outbox=os.environ.get("SCENARIO_OUTBOX"),
+        outbox_limit=1 << 20,
+        on_refused=lambda refused: say(f"refused {(refused.content or b'').decode()} {refused.reason}"),
+        on_restored=lambda: say("restored"),
         concurrency=2,
         max_attempts=3,
         retry_delay=0.1,
@@ -116,8 +127,9 @@ def main(endpoints: str, mesh: str, node: str, cache: str | None = None) -> None
         on_status=print_status,
         on_undeliverable=lambda notice: say(f"undeliverable {notice.destination} {notice.reason}"),
     )
-    threading.Thread(target=obey, args=[engine], daemon=True).start()
     try:
+        engine.status  # noqa: B018 (opens the outbox, which may fail)
+        threading.Thread(target=obey, args=[engine], daemon=True).start()
         say(f"ended {engine.run(handle)}")
     except meshstore.Error as error:
         say(f"failed {describe(error)}")

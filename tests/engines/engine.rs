@@ -1,6 +1,7 @@
 //! The Rust engine of the scenario suite: `scenario_engine ENDPOINTS MESH NODE [CACHE]`. The programs in Go and Python do the same.
 //!
-//! It reads one command per line from standard input, and stops at end of input. It prints a line for each event.
+//! It reads one command per line from standard input, and stops at end of input. It prints a line for each event. The variable
+//! `SCENARIO_OUTBOX` names a directory for an outbox of 1 MiB.
 
 use std::{env, io, thread, time::Duration};
 
@@ -10,7 +11,7 @@ use meshstore::{
         Delivery,
         mailbox::Recipient,
         presence::Link,
-        run::{EngineOptions, EngineRunner, HandlerError, RunOptions, RunStatus, Service},
+        run::{EngineOptions, EngineRunner, HandlerError, RefusedMail, RunOptions, RunStatus, Service},
     },
 };
 use tokio::{runtime::Handle, time::sleep};
@@ -27,13 +28,23 @@ async fn main() -> Result<(), HandlerError> {
         .handler_timeout(Duration::from_secs(8))
         .shutdown_timeout(Duration::from_secs(3))
         .on_undeliverable(|notice| println!("undeliverable {} {}", notice.destination, notice.reason));
-    let engine = Client::builder()
+    let options = cache.iter().fold(EngineOptions::from(options), EngineOptions::cache);
+    let options = env::var_os("SCENARIO_OUTBOX").into_iter().fold(options, EngineOptions::outbox);
+    let options = options.outbox_limit(1 << 20).on_refused(print_refusal).on_restored(|| println!("restored"));
+    let runner = Client::builder()
         .endpoints(endpoints.split(','))
         .connect_lazy()?
         .engine(mesh, node)
         .ttl(Duration::from_secs(4))
         .claim_time(Duration::from_secs(2))
-        .runner(cache.iter().fold(EngineOptions::from(options), EngineOptions::cache))?;
+        .runner(options);
+    let engine = match runner {
+        Ok(engine) => engine,
+        Err(error) => {
+            println!("failed {}", describe(&error));
+            return Ok(());
+        }
+    };
     tokio::spawn(print_status(engine.clone()));
     let runtime = Handle::current();
     let commanded = engine.clone();
@@ -62,6 +73,11 @@ async fn print_status(engine: EngineRunner) {
             _ => {}
         }
     }
+}
+
+fn print_refusal(RefusedMail { mail, reason, .. }: RefusedMail) {
+    let content = mail.map(|mail| mail.message.content).unwrap_or_default();
+    println!("refused {} {reason}", String::from_utf8_lossy(&content));
 }
 
 /// The content of a message is `fail:TEXT`, `sleep:MILLISECONDS`, `echo:TEXT`, or anything else.
@@ -94,6 +110,8 @@ async fn execute(engine: &EngineRunner, line: &str) -> Result<String> {
         ["unsubscribe", subject] => engine.unsubscribe(subject),
         ["send", to, content] => drop(engine.send(recipient(to), content.to_owned()).await?),
         ["route", to, content, ttl] => drop(engine.route(to, content.to_owned(), Some(milliseconds(ttl))).await?),
+        ["publish", subject, content] => drop(engine.publish(subject, content.to_owned()).await?),
+        ["outbox"] => return Ok(engine.outbox_status().map(|status| status.messages.to_string()).unwrap_or_default()),
         ["request", to, content, timeout] => {
             let reply = engine.request(recipient(to), content.to_owned(), milliseconds(timeout)).await?;
             return Ok(format!("{} {}", reply.from, String::from_utf8_lossy(&reply.content)));
@@ -120,6 +138,7 @@ fn describe(error: &Error) -> String {
         Error::NotFound { .. } => "not-found",
         Error::Refused(_) => "refused",
         Error::DeadlineExceeded { .. } => "timeout",
+        Error::ResourceExhausted { .. } => "full",
         _ => "other",
     };
     format!("{class} {error}")

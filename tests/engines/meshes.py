@@ -29,15 +29,15 @@ class Mesh:
         self.db.topology.apply(spec)
         self._addresses: dict[str, str] = {node: self.health(node)["address"] for node in self.hosts}
 
-    def launch(self, program: Path, node: str, cache: Path | None = None) -> Engine:
+    def launch(self, program: Path, node: str, cache: Path | None = None, outbox: Path | None = None) -> Engine:
         """Starts an engine without waiting for it."""
-        engine = Engine(program, [self.cluster.endpoint, self.name, node, *([str(cache)] if cache else [])])
+        engine = Engine(program, [self.cluster.endpoint, self.name, node, *([str(cache)] if cache else [])], outbox)
         self.engines.append(engine)
         return engine
 
-    def start(self, program: Path, node: str, cache: Path | None = None) -> Engine:
+    def start(self, program: Path, node: str, cache: Path | None = None, outbox: Path | None = None) -> Engine:
         """Starts an engine, and waits until it is connected."""
-        engine = self.launch(program, node, cache)
+        engine = self.launch(program, node, cache, outbox)
         engine.do("ready")
         return engine
 

@@ -1,5 +1,6 @@
 """Drives an engine program through its input and output. `engine.rs` defines the commands and events for all languages."""
 
+import os
 import signal
 import subprocess
 import sys
@@ -19,7 +20,7 @@ TTL = 4
 class Engine:
     """One process of an engine program."""
 
-    def __init__(self, program: Path, arguments: Sequence[str]) -> None:
+    def __init__(self, program: Path, arguments: Sequence[str], outbox: Path | None = None) -> None:
         self._title = " ".join([str(program), *arguments])
         self._lines: list[str] = []
         self._log: list[str] = []
@@ -30,6 +31,7 @@ class Engine:
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             encoding="utf-8",
+            env=None if outbox is None else {**os.environ, "SCENARIO_OUTBOX": str(outbox)},
         )
         self._readers = [threading.Thread(target=read, daemon=True) for read in (self._read_output, self._read_log)]
         for reader in self._readers:

@@ -415,6 +415,7 @@ fn add_clients(
     rng: &mut StdRng,
 ) -> Plan {
     let mut chosen = workloads::all();
+    chosen.retain(|workload| workload.is_deterministic());
     chosen.shuffle(rng);
     chosen.truncate(rng.random_range(1..=3));
     if let Some(name) = workload {

@@ -13,6 +13,7 @@ mod instructions;
 mod large;
 mod load;
 mod outages;
+mod outbox;
 mod processes;
 mod queue;
 mod report;
@@ -39,6 +40,7 @@ use self::{
     large::Large,
     load::{Cost, Measured, Op, Plan},
     outages::Outages,
+    outbox::Outbox,
     processes::mib,
     queue::Queue,
     report::Row,
@@ -81,6 +83,8 @@ enum Other {
     Engines(Engines),
     /// Run thousands of engines through outages and overload of the store, and compare a request with a put
     Outages(Outages),
+    /// Compare an engine's outbox with sending directly, in an outage and after it
+    Outbox(Outbox),
     /// Measure what encryption at rest costs
     Encryption(Encryption),
     /// Run meshstore under load for a long time, and record speed, memory and disk space
@@ -177,6 +181,7 @@ async fn main() -> ExitCode {
             Some(Other::Queue(plan)) => queue::run(&shared, plan).await,
             Some(Other::Engines(plan)) => engines::run(&shared, plan).await,
             Some(Other::Outages(plan)) => outages::run(&shared, plan).await,
+            Some(Other::Outbox(plan)) => outbox::run(&shared, plan).await,
             Some(Other::Encryption(plan)) => encryption::run(&shared, plan).await,
             Some(Other::Timeline(plan)) => timeline::run(&shared, plan).await,
             Some(Other::Train) => training::run(&shared).await,

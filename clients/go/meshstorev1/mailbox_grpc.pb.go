@@ -34,6 +34,20 @@ type MailboxClient interface {
 	// with the same errors. It can be part of an interactive transaction, which a lost claim then aborts. Claims are looked up in
 	// the newest state, whatever revision the transaction reads.
 	Commit(ctx context.Context, in *CommitMailRequest, opts ...grpc.CallOption) (*CommitMailResponse, error)
+	// Sends the next messages of an *outbox*, a queue on the sender's disk, exactly once however often and late the call is repeated.
+	//
+	// The sender numbers its messages in ascending order. Each time it opens the outbox it begins a *run* with a random id, to which
+	// the messages that it then accepts belong for good. So a copy of an outbox never reuses a number for another message. The store
+	// has a *cursor* for each sender and run: the last number that was sent or given up. If the cursor is below `first_sequence`, the
+	// call sends all its mail as Commit does, and moves the cursor in the same transaction. Otherwise it changes nothing. Either way
+	// it returns the cursor: remove the messages up to it from the outbox, and continue after it.
+	//
+	// The errors are those of Commit, and concern the whole batch. Halve the batch to find a message that is refused for good, and
+	// then call with `give_up`. Only the cursor in that response says whether an earlier attempt has sent the message after all.
+	//
+	// The store keeps the 64 cursors of a sender that were moved last. The call fails, also with `give_up`, until all nodes support
+	// feature level 27.
+	SendFromOutbox(ctx context.Context, in *SendFromOutboxRequest, opts ...grpc.CallOption) (*SendFromOutboxResponse, error)
 	// Acknowledges messages and receives the next ones, in one round trip. The acknowledgements take effect before the call waits.
 	Consume(ctx context.Context, in *ConsumeRequest, opts ...grpc.CallOption) (*ConsumeResponse, error)
 	// Returns messages that no handler has seen to the queue. Unlike Nack, it does not count the delivery, and skips lost claims.
@@ -146,6 +160,15 @@ func (c *mailboxClient) Extend(ctx context.Context, in *ExtendRequest, opts ...g
 func (c *mailboxClient) Commit(ctx context.Context, in *CommitMailRequest, opts ...grpc.CallOption) (*CommitMailResponse, error) {
 	out := new(CommitMailResponse)
 	err := c.cc.Invoke(ctx, "/meshstore.v1.Mailbox/Commit", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *mailboxClient) SendFromOutbox(ctx context.Context, in *SendFromOutboxRequest, opts ...grpc.CallOption) (*SendFromOutboxResponse, error) {
+	out := new(SendFromOutboxResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Mailbox/SendFromOutbox", in, out, opts...)
 	if err != nil {
 		return nil, err
 	}
@@ -326,6 +349,20 @@ type MailboxServer interface {
 	// with the same errors. It can be part of an interactive transaction, which a lost claim then aborts. Claims are looked up in
 	// the newest state, whatever revision the transaction reads.
 	Commit(context.Context, *CommitMailRequest) (*CommitMailResponse, error)
+	// Sends the next messages of an *outbox*, a queue on the sender's disk, exactly once however often and late the call is repeated.
+	//
+	// The sender numbers its messages in ascending order. Each time it opens the outbox it begins a *run* with a random id, to which
+	// the messages that it then accepts belong for good. So a copy of an outbox never reuses a number for another message. The store
+	// has a *cursor* for each sender and run: the last number that was sent or given up. If the cursor is below `first_sequence`, the
+	// call sends all its mail as Commit does, and moves the cursor in the same transaction. Otherwise it changes nothing. Either way
+	// it returns the cursor: remove the messages up to it from the outbox, and continue after it.
+	//
+	// The errors are those of Commit, and concern the whole batch. Halve the batch to find a message that is refused for good, and
+	// then call with `give_up`. Only the cursor in that response says whether an earlier attempt has sent the message after all.
+	//
+	// The store keeps the 64 cursors of a sender that were moved last. The call fails, also with `give_up`, until all nodes support
+	// feature level 27.
+	SendFromOutbox(context.Context, *SendFromOutboxRequest) (*SendFromOutboxResponse, error)
 	// Acknowledges messages and receives the next ones, in one round trip. The acknowledgements take effect before the call waits.
 	Consume(context.Context, *ConsumeRequest) (*ConsumeResponse, error)
 	// Returns messages that no handler has seen to the queue. Unlike Nack, it does not count the delivery, and skips lost claims.
@@ -404,6 +441,9 @@ func (UnimplementedMailboxServer) Extend(context.Context, *ExtendRequest) (*Writ
 }
 func (UnimplementedMailboxServer) Commit(context.Context, *CommitMailRequest) (*CommitMailResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Commit not implemented")
+}
+func (UnimplementedMailboxServer) SendFromOutbox(context.Context, *SendFromOutboxRequest) (*SendFromOutboxResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method SendFromOutbox not implemented")
 }
 func (UnimplementedMailboxServer) Consume(context.Context, *ConsumeRequest) (*ConsumeResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Consume not implemented")
@@ -573,6 +613,24 @@ func _Mailbox_Commit_Handler(srv interface{}, ctx context.Context, dec func(inte
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(MailboxServer).Commit(ctx, req.(*CommitMailRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Mailbox_SendFromOutbox_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SendFromOutboxRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MailboxServer).SendFromOutbox(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Mailbox/SendFromOutbox",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MailboxServer).SendFromOutbox(ctx, req.(*SendFromOutboxRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -910,6 +968,10 @@ var _Mailbox_serviceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Commit",
 			Handler:    _Mailbox_Commit_Handler,
+		},
+		{
+			MethodName: "SendFromOutbox",
+			Handler:    _Mailbox_SendFromOutbox_Handler,
 		},
 		{
 			MethodName: "Consume",

@@ -36,6 +36,8 @@ from ._mesh import Message as Message
 from ._message_trace import MessageFate as MessageFate
 from ._message_trace import MessageHop as MessageHop
 from ._message_trace import MessageTrace as MessageTrace
+from ._outbox import OutboxStatus as OutboxStatus
+from ._outbox import RefusedMail as RefusedMail
 from ._paths import FoundPaths as FoundPaths
 from ._paths import Path as Path
 from ._results import Entry as Entry

@@ -2,25 +2,34 @@
 
 from __future__ import annotations
 
+import logging
 import os
+import threading
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Generic
+from typing import TYPE_CHECKING, Any, Callable, Generic
 
 from . import _json, _native
-from ._arguments import Seconds, as_list, flag, non_empty, positive_milliseconds, text
+from ._arguments import Seconds, as_list, flag, non_empty, non_negative, positive_milliseconds, text
 from ._engine import Engine, LinkReport, link_fields
 from ._link import Link
 from ._locks import LeaseScope
+from ._mail import Outgoing, Publication, Sent, mail_fields
 from ._mailbox import Delivery, Mailbox
 from ._modes import M, operation
+from ._outbox import OutboxStatus, RefusedMail, outbox_status_of, refused_mail_of
 from ._paths import Metric, Paths, SharedGraph
-from ._run import Runner, RunOptions, run_settings
+from ._run import Runner, RunOptions, notify, run_settings
 from ._sender import Sender
 from .errors import Closed, invalid, wrong_type
 
 if TYPE_CHECKING:
     from ._client import Store
+
+_log = logging.getLogger("meshstore")
+
+_MAX_BYTES = 2**63
+_creation_locks: dict[int, threading.Lock] = {}
 
 
 class EngineOptions(RunOptions, total=False):
@@ -28,6 +37,20 @@ class EngineOptions(RunOptions, total=False):
 
     cache: str | os.PathLike[str] | None
     """A file that caches the graph and the services. After a restart, reads are served from it until the store responds."""
+    outbox: str | os.PathLike[str] | None
+    """A directory for an outbox. `send`, `route` and `publish` then return once the message is synced there.
+
+    The store gets each message exactly once and in order, whenever it can be reached.
+    """
+    outbox_limit: int
+    """The outbox refuses a message with which those that wait would exceed this many bytes. Default: 256 MiB."""
+    on_refused: Callable[[RefusedMail], object]
+    """Called for each message of the outbox that is refused for good, has expired, or is damaged. Default: log an error.
+
+    The message is deleted afterwards, so a crash may repeat the call.
+    """
+    on_restored: Callable[[], object]
+    """Called when the store was restored from a backup or recovered, so recent writes may be lost. Default: log a warning."""
     assume_links: bool
     """Whether the links to all neighbours count as up until the engine reports otherwise. Default: True."""
     handle_transit: bool
@@ -47,6 +70,8 @@ class EngineSettings:
     state_json: str | None
     claim_ms: int
     cache: str | None
+    outbox: str | None
+    outbox_limit: int | None
     assume_links: bool
     handle_transit: bool
 
@@ -113,6 +138,8 @@ class EngineRunner(Runner[M], Sender[M], LeaseScope[M, Engine[M]]):
         self.name = text("node", node).removeprefix(text("mesh", mesh) + "/")
         """The name of the node in its mesh."""
         self._claim_time = claim_time
+        self._engine_options = options
+        limit = options.get("outbox_limit")
         self._settings = EngineSettings(
             mesh=mesh,
             node=node,
@@ -120,7 +147,9 @@ class EngineRunner(Runner[M], Sender[M], LeaseScope[M, Engine[M]]):
             state_json=None if state is None else _json.dumps("state", state),
             # Checked now, so that a mistake does not replace a running engine first.
             claim_ms=positive_milliseconds("claim_time", claim_time),
-            cache=_cache_path(options.get("cache")),
+            cache=_path("cache", options.get("cache")),
+            outbox=_path("outbox", options.get("outbox")),
+            outbox_limit=None if limit is None else min(non_negative("outbox_limit", limit), _MAX_BYTES),
             assume_links=flag("assume_links", options.get("assume_links", True)),
             handle_transit=flag("handle_transit", options.get("handle_transit", False)),
         )
@@ -197,6 +226,12 @@ class EngineRunner(Runner[M], Sender[M], LeaseScope[M, Engine[M]]):
         """How many seconds ago the store last confirmed the paths and services; None before there are any."""
         return self._native_runner.graph_age()
 
+    @property
+    def outbox_status(self) -> OutboxStatus | None:
+        """How many messages wait in the outbox, and since when; None if the engine has none."""
+        fields = self._native_runner.outbox_status()
+        return None if fields is None else outbox_status_of(fields)
+
     def __repr__(self) -> str:
         return f"<EngineRunner {self.name!r}>"
 
@@ -208,12 +243,17 @@ class EngineRunner(Runner[M], Sender[M], LeaseScope[M, Engine[M]]):
     def _state(self) -> _RunState:
         """The runner's state, created on first use. Until then, this object can be pickled or passed to a forked child."""
         if not self._is_runner:
-            native = self._link.connection.engine_runner(self._settings, self._run_settings)
-            # If several threads race, they all get the state that was stored first.
-            graph = SharedGraph(self.name, native.follow_graph)
-            vars(self).setdefault("_run_state", _RunState(self._link.pin(), native, graph))
+            self._create_state()
         state: _RunState = vars(self)["_run_state"]
         return state
+
+    def _create_state(self) -> None:
+        # Only one of several racing threads can open the outbox. The lock is by process, since a forked child may inherit it held.
+        with _creation_locks.setdefault(os.getpid(), threading.Lock()):
+            if not self._is_runner:
+                native = self._link.connection.engine_runner(self._settings, self._run_settings)
+                graph = SharedGraph(self.name, native.follow_graph)
+                vars(self)["_run_state"] = _RunState(self._link.pin(), native, graph)
 
     @property
     def _native_runner(self) -> _native.Runner:
@@ -222,6 +262,12 @@ class EngineRunner(Runner[M], Sender[M], LeaseScope[M, Engine[M]]):
     async def _enter(self) -> Engine[M]:
         self._require_unused("engine")
         return self._hold(await EngineRunner.join.coroutine(self))
+
+    def _on_event(self, kind: str, content: Any) -> None:
+        if kind == "refused":
+            notify(self._engine_options.get("on_refused", _log_refusal), refused_mail_of(content))
+        elif kind == "restored":
+            notify(lambda _: self._engine_options.get("on_restored", _log_restore)(), None)
 
     def _end(self) -> None:
         self._state.graph.close()
@@ -242,6 +288,12 @@ class EngineRunner(Runner[M], Sender[M], LeaseScope[M, Engine[M]]):
     async def _outbound(self) -> Mailbox[M]:
         return (await EngineRunner.presence.coroutine(self)).mailbox
 
+    async def _send_one(self, mail: Outgoing | Publication) -> Sent:
+        if self._settings.outbox is None:
+            return await super()._send_one(mail)
+        message_id = await self._mode.wait(self._native_runner.send_through_outbox(mail_fields(self.name, mail)))
+        return Sent(message_id, duplicate=False, revision=0)
+
 
 @dataclass
 class _RunState:
@@ -253,10 +305,18 @@ class _RunState:
     """The mailbox of the latest presence that had a message, by its lease."""
 
 
-def _cache_path(path: str | os.PathLike[str] | None) -> str | None:
+def _path(name: str, path: str | os.PathLike[str] | None) -> str | None:
     if path is None:
         return None
     if not isinstance(path, (str, os.PathLike)):
-        raise wrong_type("cache", "a path", path)
+        raise wrong_type(name, "a path", path)
     # The program may change its working directory.
-    return os.path.abspath(non_empty("cache", os.fspath(path)))
+    return os.path.abspath(non_empty(name, os.fspath(path)))
+
+
+def _log_refusal(refused: RefusedMail) -> None:
+    _log.error("the outbox has dropped the message %r: %s", refused.id, refused.reason)
+
+
+def _log_restore() -> None:
+    _log.warning("the store was restored from a backup, so recent writes may be lost")

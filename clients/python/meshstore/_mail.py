@@ -116,7 +116,7 @@ Mail = Union[Outgoing, Publication, Relay]
 
 @dataclass(frozen=True)
 class Sent:
-    """The result of sending a message."""
+    """The result of sending a message. Through an outbox it has only the id, and that of a publication is empty."""
 
     id: str
     """The message id. For a duplicate, the id of the original message."""

@@ -94,7 +94,7 @@ def run_settings(options: Mapping[str, Any], known: type = RunOptions) -> Fields
     """Checks the types of `RunOptions`, and converts them for the native module, which checks their ranges."""
     for name in options.keys() - known.__annotations__.keys():
         raise invalid(name, f"is not an option; the options are {', '.join(known.__annotations__)}")
-    for name in options.keys() & {"on_status", "on_undeliverable"}:
+    for name in options.keys() & {"on_status", "on_undeliverable", "on_refused", "on_restored"}:
         if not callable(options[name]) or inspect.iscoroutinefunction(options[name]):
             raise invalid(name, "must be a function that is not async")
 
@@ -184,6 +184,9 @@ class Runner(Handle[M]):
     def _delivery(self, job: _native.Job) -> Delivery[M]:
         raise NotImplementedError
 
+    def _on_event(self, kind: str, content: Any) -> None:
+        """Called for the events that only engines have."""
+
     def _end(self) -> None:
         """Called when the run has ended."""
 
@@ -198,11 +201,13 @@ class Runner(Handle[M]):
                 elif kind == "cancelled":
                     workers.cancel(content)
                 elif kind == "status":
-                    _notify(self._options.get("on_status"), _status(content))
+                    notify(self._options.get("on_status"), _status(content))
                 elif kind == "undeliverable":
-                    _notify(self._options.get("on_undeliverable", _warn_undeliverable), Undeliverable(**content))
+                    notify(self._options.get("on_undeliverable", _warn_undeliverable), Undeliverable(**content))
                 elif kind == "warning":
                     _log.warning("%s", content)
+                elif kind not in ("ended", "failed"):
+                    self._on_event(kind, content)
                 else:
                     workers.close()
                     self._end()
@@ -390,7 +395,7 @@ def _status(fields: Fields) -> RunStatus:
     return RunStatus(since=None if since_ms is None else datetime_from_ms(since_ms), **fields)
 
 
-def _notify(callback: Callable[[T], object] | None, news: T) -> None:
+def notify(callback: Callable[[T], object] | None, news: T) -> None:
     try:
         if callback is not None:
             callback(news)

@@ -44,7 +44,8 @@ class Sender(Handle[M]):
     ) -> Sent:
         """Puts a message of up to 64 MiB, or 1 MiB with a `dedup_key`, into a mailbox, or that of a service.
 
-        Raises `QuotaExceeded` if the receiving mailbox is full and refuses senders.
+        Raises `QuotaExceeded` if the receiving mailbox is full and refuses senders. An engine with an outbox takes up to 1 MiB,
+        returns once that is on its disk, and raises `QuotaExceeded` if the outbox is full.
         """
         return await self._send_one(Outgoing(receiver, content, id=id, **options))
 

@@ -20,6 +20,7 @@ Cause = Literal[
     "DISK_FULL",
     "QUOTA",
     "MAILBOX_FULL",
+    "OUTBOX_FULL",
     "LOCK_HELD",
 ]
 

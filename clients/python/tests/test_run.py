@@ -388,6 +388,31 @@ def test_bad_input_is_refused_and_replaces_nobody(db, name, line):
         assert db.topology.presence(a)["presence"]
 
 
+def test_a_refused_message_stays_in_the_outbox_until_its_callback_has_returned(db, name, line, tmp_path):
+    a, b, _ = line
+    refusals = queue.Queue()
+    engine = db.engine(name, a, outbox=tmp_path, on_refused=lambda mail: refusals.put((mail, engine.outbox_status)))
+    envelope = meshstore.Envelope(headers={"meshstore-forged": ""})
+    sent = engine.route(b, "forged", envelope=envelope)
+    waiting = engine.outbox_status
+    assert (waiting.messages, waiting.error) == (1, None)
+
+    with running(engine, print):
+        refused, status = refusals.get(timeout=30)
+        until(lambda: engine.outbox_status == meshstore.OutboxStatus(0, 0, None, None))
+    assert status == waiting
+    assert (refused.id, refused.receiver, refused.content, refused.accepted_at) == (sent.id, b, b"forged", waiting.since)
+    assert refused.envelope.headers == envelope.headers
+    assert "meshstore-forged" in refused.reason
+    assert db.engine(name, a).outbox_status is None
+
+
+def test_a_full_outbox_has_its_own_cause(db, name, line, tmp_path):
+    with pytest.raises(meshstore.QuotaExceeded) as full:
+        db.engine(name, line[0], outbox=tmp_path, outbox_limit=100).send(line[1], "x" * 100)
+    assert full.value.cause == "OUTBOX_FULL"
+
+
 def test_the_example_serves_until_it_is_terminated(node, db, name, line, tmp_path):
     command = [sys.executable, PACKAGE / "../../examples/mesh_engine.py", name, line[0]]
     environment = {**os.environ, "MESHSTORE_ENDPOINTS": node.url}

@@ -26,6 +26,8 @@ pub enum Cause {
     Quota,
     /// A mailbox is at its limit, and refuses senders.
     MailboxFull,
+    /// An engine's outbox is at its limit.
+    OutboxFull,
     /// Others held the lock for as long as the call waited.
     LockHeld,
     /// None of the above, or a cause that this client does not know.
@@ -44,6 +46,7 @@ const NAMES: &[(Cause, &str)] = &[
     (Cause::DiskFull, "DISK_FULL"),
     (Cause::Quota, "QUOTA"),
     (Cause::MailboxFull, "MAILBOX_FULL"),
+    (Cause::OutboxFull, "OUTBOX_FULL"),
     (Cause::LockHeld, "LOCK_HELD"),
 ];
 

@@ -12,8 +12,8 @@
 //! their stored history), `query` (index queries compared with full scans), `watch` (events of watchers), `lease` (leases
 //! and their keys), `lock` (fencing tokens), `jobs` (a queue with unique numbers), `constraints` (references between documents), `past`
 //! (historical reads), `presence` (processes that replace each other), `topics` (publications and ordering keys),
-//! `meshes` (the fate of mail while meshes change), `orders` (transactions that acknowledge). A checker that gives up
-//! returns [`Verdict::Unknown`], which counts as a failure.
+//! `meshes` (the fate of mail while meshes change), `orders` (transactions that acknowledge), `outboxes` (mail from the
+//! disks of engines). A checker that gives up returns [`Verdict::Unknown`], which counts as a failure.
 
 pub mod append;
 pub mod bank;
@@ -30,6 +30,7 @@ pub mod mailbox;
 pub mod meshes;
 pub mod messages;
 pub mod orders;
+pub mod outboxes;
 pub mod past;
 pub mod presence;
 pub mod query;

@@ -31,6 +31,7 @@ mod meshes;
 mod messages;
 mod numbers;
 mod orders;
+mod outboxes;
 mod presence;
 mod queries;
 mod recording;

@@ -20,6 +20,7 @@ mod mailbox;
 mod meshes;
 mod messages;
 mod orders;
+mod outboxes;
 mod past;
 mod presence;
 mod query;
@@ -172,6 +173,10 @@ impl Worker {
 /// Calls that test one guarantee, and the check of their replies; see the module docs.
 pub trait Workload: Send + Sync + 'static {
     fn name(&self) -> &'static str;
+    /// Whether a simulation can replay it from a seed. One that uses real files or threads runs only on real clusters.
+    fn is_deterministic(&self) -> bool {
+        true
+    }
     /// Writes the initial data before the clients begin. Repeated until it succeeds.
     fn prepare(self: Arc<Self>, _client: Client) -> BoxFuture<'static, Result<()>> {
         Box::pin(async { Ok(()) })
@@ -236,6 +241,7 @@ pub fn all() -> Vec<Arc<dyn Workload>> {
         Arc::<meshes::Meshes>::default(),
         Arc::<orders::Orders>::default(),
         Arc::<services::Services>::default(),
+        Arc::<outboxes::Outboxes>::default(),
     ]
 }
 

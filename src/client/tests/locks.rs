@@ -103,7 +103,7 @@ impl Lease for Node {
     ) -> Result<Response<v1::KeepAliveResponse>, Status> {
         self.run_script("keep alive", request.metadata(), None).await?;
         let kept = request.get_ref().ids.iter().map(|id| v1::KeptLease { id: *id, ttl_ms: 10_000 }).collect();
-        Ok(Response::new(v1::KeepAliveResponse { revision: 1, leader_id: 1, kept, missing: vec![] }))
+        Ok(Response::new(v1::KeepAliveResponse { revision: 1, leader_id: 1, kept, ..Default::default() }))
     }
 
     async fn revoke(&self, request: Request<v1::RevokeLeaseRequest>) -> Result<Response<v1::WriteResponse>, Status> {

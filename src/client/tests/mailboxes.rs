@@ -62,6 +62,7 @@ macro_rules! mailbox {
 mailbox! {
     send(SendRequest) -> SendResponse;
     commit(CommitMailRequest) -> CommitMailResponse;
+    send_from_outbox(SendFromOutboxRequest) -> SendFromOutboxResponse;
     ack(AckRequest) -> AckResponse;
     nack(NackRequest) -> WriteResponse;
     extend(ExtendRequest) -> WriteResponse;

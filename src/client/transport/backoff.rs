@@ -15,6 +15,7 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// A pseudo-random generator, for jitter and for the ids of traces and requests.
+#[derive(Debug)]
 pub(crate) struct Jitter(AtomicU64);
 
 impl Jitter {

@@ -99,7 +99,7 @@ fn strategy_for(keyspace: Keyspace) -> Option<Strategy> {
         keyspace::DOCUMENT_RETENTION => Strategy::RunCleanup(retention::erase_examples),
         keyspace::GROWTH => Strategy::RunCleanup(growth::erase_dropped),
 
-        keyspace::DEDUP_KEYS | keyspace::REQUESTS => Strategy::Exempt,
+        keyspace::DEDUP_KEYS | keyspace::REQUESTS | keyspace::OUTBOX_CURSORS => Strategy::Exempt,
         _ => return None,
     })
 }

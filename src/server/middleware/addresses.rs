@@ -148,6 +148,10 @@ addressed! {
     CommitMailRequest
 }
 addressed! {
+    |request| request.mail.iter_mut().flat_map(mail).chain([Name::Node(&mut request.sender)]);
+    SendFromOutboxRequest
+}
+addressed! {
     |request| match &mut request.what {
         Some(What::Mailbox(watched)) => watched.to.iter_mut().chain(&mut watched.from).map(Name::Mailbox).collect(),
         _ => Vec::new(),

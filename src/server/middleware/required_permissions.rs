@@ -202,6 +202,14 @@ needs! {
 
 needs! {
     |request, _access| {
+        let sender = rule(Permission::Write, Surface::Messages, &request.sender);
+        [sender].into_iter().chain(request.mail.iter().flat_map(mail_rules)).collect()
+    };
+    SendFromOutboxRequest
+}
+
+needs! {
+    |request, _access| {
         let v1::Subscription { mailbox, subject, .. } = request.subscription.clone().unwrap_or_default();
         vec![rule(Permission::Write, Surface::Messages, &mailbox), Rule { permission: Permission::Read, resource: Resource::subjects(&subject) }]
     };

@@ -21,7 +21,7 @@ use meshstore_api::{
         v1,
     },
 };
-use meshstore_core::{Interest, View};
+use meshstore_core::{Interest, View, epoch};
 use meshstore_domain::{
     Write, lease,
     policy::Holder,
@@ -125,6 +125,7 @@ impl Presence {
             mesh_id,
             node_id,
             address: request.node.clone(),
+            restored_at_revision: self.node.last_change(&[epoch::SCOPE]),
         }))
     }
 }

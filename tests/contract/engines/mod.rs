@@ -2,6 +2,8 @@
 //! through faults.
 
 mod health;
+mod outbox;
+mod outbox_cursors;
 mod owners;
 mod requests;
 mod routing;
@@ -64,6 +66,20 @@ fn with_mesh(routes: &'static str, test: impl AsyncFnOnce(&Lab) + 'static) {
         test(&lab).await;
         lab.nodes.discard().await;
     });
+}
+
+/// Takes all messages out of a mailbox, and returns their contents.
+async fn drain(lab: &Lab, name: &str) -> Vec<String> {
+    let mailbox = lab.client.mailbox(name);
+    let mut contents = Vec::new();
+    loop {
+        let deliveries = mailbox.receive(1_000, Duration::ZERO).await.unwrap();
+        if deliveries.is_empty() {
+            return contents;
+        }
+        contents.extend(deliveries.iter().map(|one| String::from_utf8_lossy(&one.message().content).into_owned()));
+        mailbox.ack(deliveries.iter().map(Delivery::claim)).await.unwrap();
+    }
 }
 
 struct Lab {

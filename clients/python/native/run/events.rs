@@ -4,17 +4,17 @@ use std::{
     collections::VecDeque,
     io,
     sync::{Arc, Mutex},
-    time::UNIX_EPOCH,
+    time::{SystemTime, UNIX_EPOCH},
 };
 
-use meshstore_api::{Result, model::millis};
-use meshstore_client::run::{RunStatus, StopReason, Undeliverable};
+use meshstore_api::{Result, model::millis, proto::v1};
+use meshstore_client::run::{OutboxStatus, RefusedMail, RunStatus, StopReason, Undeliverable};
 use pyo3::{IntoPyObjectExt, prelude::*};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tracing::{Dispatch, Level};
 
 use super::Job;
-use crate::{errors, runtime::locked};
+use crate::{errors, message::Decoded, runtime::locked};
 
 pub(super) enum Event {
     /// A message for the handler.
@@ -23,6 +23,10 @@ pub(super) enum Event {
     Cancelled(u64),
     Status(RunStatus),
     Undeliverable(Undeliverable),
+    Refused(Box<RefusedMail>),
+    Restored,
+    /// Dropped when Python comes to it, and so has handled the events before it.
+    Marker(oneshot::Sender<()>),
     Warning(String),
     Ended(Result<StopReason>),
 }
@@ -37,6 +41,18 @@ impl Event {
             Self::Undeliverable(Undeliverable { message_id, destination, correlation_id, reason, node, .. }) => {
                 ("undeliverable", NoticeFields { message_id, destination, correlation_id, reason, node })
                     .into_py_any(py)
+            }
+            Self::Refused(refused) => {
+                let RefusedMail { mail, accepted_at, reason, .. } = *refused;
+                let mail = mail.map(|mail| Decoded::from_typed("Mail", &v1::Mail::from(mail)));
+                let mail = mail.transpose().map_err(errors::to_exception)?;
+                let accepted_at_ms = accepted_at.and_then(since_1970_ms);
+                ("refused", RefusalFields { mail, accepted_at_ms, reason }).into_py_any(py)
+            }
+            Self::Restored => ("restored", ()).into_py_any(py),
+            Self::Marker(reached) => {
+                drop(reached);
+                ("marker", ()).into_py_any(py)
             }
             Self::Warning(text) => ("warning", text).into_py_any(py),
             Self::Ended(Ok(reason)) => ("ended", reason.to_string()).into_py_any(py),
@@ -55,6 +71,33 @@ struct NoticeFields {
     node: String,
 }
 
+/// What `RefusedMail` in Python is made from.
+#[derive(IntoPyObject)]
+struct RefusalFields {
+    mail: Option<Decoded>,
+    accepted_at_ms: Option<u64>,
+    reason: String,
+}
+
+/// The fields of `OutboxStatus` in Python.
+#[derive(IntoPyObject)]
+pub(super) struct OutboxFields {
+    messages: u64,
+    bytes: u64,
+    since_ms: Option<u64>,
+    error: Option<String>,
+}
+
+impl From<OutboxStatus> for OutboxFields {
+    fn from(OutboxStatus { messages, bytes, since, error, .. }: OutboxStatus) -> Self {
+        Self { messages, bytes, since_ms: since.and_then(since_1970_ms), error }
+    }
+}
+
+fn since_1970_ms(time: SystemTime) -> Option<u64> {
+    time.duration_since(UNIX_EPOCH).ok().map(millis)
+}
+
 /// The fields of `RunStatus` in Python.
 #[derive(IntoPyObject)]
 pub(super) struct StatusFields {
@@ -69,7 +112,7 @@ impl From<RunStatus> for StatusFields {
         match status {
             RunStatus::Connected => with_state("connected"),
             RunStatus::Degraded { since, reason, .. } => {
-                Self { since_ms: since.duration_since(UNIX_EPOCH).ok().map(millis), reason, ..with_state("degraded") }
+                Self { since_ms: since_1970_ms(since), reason, ..with_state("degraded") }
             }
             RunStatus::Ended(reason) => with_state(&reason.to_string()),
             _ => with_state("starting"),
@@ -88,6 +131,15 @@ impl Events {
     pub(super) fn push(&self, event: Event) {
         locked(&self.queued).push_back(event);
         self.pushed.notify_one();
+    }
+
+    /// Pushes an event, and waits until Python has handled it.
+    pub(super) async fn deliver(self, event: Event) {
+        let (marker, reached) = oneshot::channel();
+        self.push(event);
+        self.push(Event::Marker(marker));
+        // The marker is only ever dropped.
+        let _ = reached.await;
     }
 
     pub(super) fn take(&self) -> Option<Event> {

@@ -14,7 +14,7 @@ use std::{
 
 use meshstore_api::{
     Error, Result,
-    model::{presence::Link, service::Service},
+    model::{mail::Mail, presence::Link, service::Service},
     proto::v1,
 };
 use meshstore_client::{
@@ -26,7 +26,7 @@ use serde_json::value::RawValue;
 use tokio::{sync::watch, time::timeout};
 use tracing::instrument::WithSubscriber;
 
-use self::events::{Event, Events, StatusFields};
+use self::events::{Event, Events, OutboxFields, StatusFields};
 pub(crate) use self::job::Job;
 use crate::{
     connection::{Connection, convert},
@@ -81,6 +81,8 @@ pub(crate) struct EngineSettings {
     /// 0 selects the mailbox's setting.
     claim_ms: u64,
     cache: Option<PathBuf>,
+    outbox: Option<PathBuf>,
+    outbox_limit: Option<u64>,
     assume_links: bool,
     handle_transit: bool,
 }
@@ -186,11 +188,21 @@ impl Runner {
         if engine.claim_ms > 0 {
             builder = builder.claim_time(Duration::from_millis(engine.claim_ms));
         }
+        let refusals = events.clone();
+        let restores = events.clone();
         let mut options = EngineOptions::from(settings.options(&events))
+            .on_refused_async(move |refused| Box::pin(refusals.clone().deliver(Event::Refused(refused.into()))))
+            .on_restored(move || restores.push(Event::Restored))
             .assume_links(engine.assume_links)
             .handle_transit(engine.handle_transit);
         if let Some(path) = engine.cache {
             options = options.cache(path);
+        }
+        if let Some(directory) = engine.outbox {
+            options = options.outbox(directory);
+        }
+        if let Some(bytes) = engine.outbox_limit {
+            options = options.outbox_limit(bytes);
         }
         // This reads the cache file, and may warn about it.
         let runner = tracing::dispatcher::with_default(&events.subscriber(), || builder.runner(options))?;
@@ -296,6 +308,17 @@ impl Runner {
 
     fn unsubscribe(&self, subject: &str) -> PyResult<()> {
         self.engine().map(|engine| engine.unsubscribe(subject))
+    }
+
+    /// Puts a `Mail` into the outbox. The result is its id.
+    fn send_through_outbox(&self, mail: &Bound<'_, PyAny>) -> PyResult<Pending> {
+        let engine = self.engine()?.clone();
+        let mail = Mail::try_from(convert::<v1::Mail>("Mail", mail)?).map_err(errors::to_exception)?;
+        Ok(Pending::new(self.shared.runtime, async move { engine.send_through_outbox(mail).await }))
+    }
+
+    fn outbox_status(&self) -> PyResult<Option<OutboxFields>> {
+        Ok(self.engine()?.outbox_status().map(Into::into))
     }
 
     /// Waits for the current presence.

@@ -31,6 +31,8 @@ pub const INHERITED_SETTINGS: u32 = 27;
 pub const LASTING_ADDRESSES: u32 = 27;
 /// Delays run in wall time, and claims name their consumer. The previous release could read neither.
 pub const DETAILED_QUEUE_ENTRIES: u32 = 27;
+/// Outboxes have cursors, in a keyspace that the previous release does not know.
+pub const OUTBOX_CURSORS: u32 = 27;
 /// The highest level that this binary supports.
 pub const LEVEL: u32 = CHAIN_OF_READS;
 

@@ -157,6 +157,8 @@ pub const LAST_PRESENCES: Keyspace = 0x5A;
 pub const LINK_FLAPS: Keyspace = 0x5B;
 /// The state of each request, with its reply, by its id (16 bytes). They expire.
 pub const REQUESTS: Keyspace = 0x5C;
+/// How far the outboxes of senders have been sent: `escaped sender | run u64 BE`.
+pub const OUTBOX_CURSORS: Keyspace = 0x5F;
 
 /// The first keyspace to which transactions may write records; [`LAST_RECORD`] is the last.
 pub const FIRST_RECORD: Keyspace = 0x10;
@@ -330,6 +332,7 @@ pub fn name(keyspace: Keyspace) -> Option<&'static str> {
         LAST_PRESENCES => Some("mesh_last_presences"),
         LINK_FLAPS => Some("mesh_link_flaps"),
         REQUESTS => Some("mesh_requests"),
+        OUTBOX_CURSORS => Some("mesh_outbox_cursors"),
         _ => None,
     }
 }

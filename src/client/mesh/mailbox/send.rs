@@ -93,7 +93,7 @@ impl Mailbox {
         Ok(self.send_mail(self.routed(destination.into(), mail.into())?).await?.id)
     }
 
-    pub(super) fn addressed(&self, to: Recipient, mut mail: Mail) -> Mail {
+    pub(in crate::mesh) fn addressed(&self, to: Recipient, mut mail: Mail) -> Mail {
         mail.message.from.clone_from(&self.name);
         (mail.message.to, mail.service) = match to {
             Recipient::Mailbox(to) => (to, String::new()),
@@ -103,7 +103,7 @@ impl Mailbox {
     }
 
     /// Errors: `InvalidArgument`.
-    pub(super) fn routed(&self, destination: Recipient, mail: Mail) -> Result<Mail> {
+    pub(in crate::mesh) fn routed(&self, destination: Recipient, mail: Mail) -> Result<Mail> {
         let mut mail = self.addressed(destination, mail);
         if mail.message.to.is_empty() && mail.service.is_empty() {
             return Err(Error::invalid("destination", "", "must be the name of a node or a service"));
@@ -112,7 +112,7 @@ impl Mailbox {
         Ok(mail)
     }
 
-    pub(super) fn published(&self, subject: String, mail: Mail) -> Mail {
+    pub(in crate::mesh) fn published(&self, subject: String, mail: Mail) -> Mail {
         let mut mail = self.addressed(Recipient::Mailbox(String::new()), mail);
         mail.message.envelope.subject = subject;
         mail

@@ -2,13 +2,16 @@
 //!
 //! The path may name another file by mistake. So a file is read or replaced only if it is empty or begins like a cache. It is
 //! replaced by a rename after a sync, so that a crash of the machine cannot make it unrecognisable.
+//!
+//! While the content stays the same, only the time of its last confirmation is written, to a second file of 12 bytes. That file is not
+//! synced: if it is lost or belongs to other content, the graph only seems older than it is.
 
 use std::{
     fs::{self, File},
     io::{self, Read, Write},
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::Arc,
-    time::{Duration, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use meshstore_api::{
@@ -30,12 +33,21 @@ const HEAD_BYTES: u64 = 1_024;
 const MESH_TAG: u8 = 0x0a;
 const NODE_TAG: u8 = 0x12;
 const TIME_TAG: u8 = 0x18;
+const TEMPORARY_SUFFIX: &str = ".meshstore-tmp";
+const CONFIRMATION_SUFFIX: &str = ".meshstore-confirmed";
 
 #[derive(Clone, Debug)]
 pub(super) struct CacheFile {
     pub(super) path: PathBuf,
     pub(super) mesh: String,
     pub(super) node: String,
+}
+
+/// What a cache file holds.
+#[derive(Debug)]
+pub(super) struct Saved {
+    snapshot: Snapshot,
+    checksum: [u8; 4],
 }
 
 impl CacheFile {
@@ -67,7 +79,7 @@ impl CacheFile {
             bytes => bytes?,
         };
         let checked = bytes.split_first_chunk().filter(|(sum, rest)| u32::from_be_bytes(**sum) == crc32c::crc32c(rest));
-        let (_, message) = checked.ok_or_else(|| io::Error::other("it is damaged"))?;
+        let (checksum, message) = checked.ok_or_else(|| io::Error::other("it is damaged"))?;
         let v1::GraphCache { mesh, node, confirmed_at_ms, graph, services } = v1::GraphCache::decode(message)?;
         let graph =
             expected("graph", graph).and_then(Graph::try_from).map_err(|_| io::Error::other("it is damaged"))?;
@@ -75,6 +87,7 @@ impl CacheFile {
             return Err(io::Error::other(format!("it belongs to node {node:?} of mesh {mesh:?}")));
         }
         let services: Vec<NodeServices> = list::try_convert("services", services).map_err(io::Error::other)?;
+        let confirmed_at_ms = confirmed_at_ms.max(self.read_confirmation(checksum).unwrap_or_default());
         Ok(Some(Snapshot {
             graph: Arc::new(graph),
             services: Arc::new(services.into_iter().map(|node| (node.node_id.clone(), node)).collect()),
@@ -82,28 +95,63 @@ impl CacheFile {
         }))
     }
 
-    pub(super) fn write(&self, Snapshot { graph, services, confirmed_at }: &Snapshot) -> io::Result<()> {
+    /// When the content with this checksum was last confirmed, in milliseconds since 1970.
+    fn read_confirmation(&self, checksum: &[u8]) -> Option<u64> {
+        let bytes = fs::read(self.sibling(CONFIRMATION_SUFFIX)).ok()?;
+        bytes.strip_prefix(checksum)?.try_into().ok().map(u64::from_be_bytes)
+    }
+
+    /// Saves a snapshot. If the file already has its content, only the time is written.
+    pub(super) fn save(&self, snapshot: Snapshot, previous: Option<Saved>) -> io::Result<Saved> {
+        let checksum = match previous.filter(|saved| saved.snapshot.has_content_of(&snapshot) && self.path.exists()) {
+            Some(Saved { checksum, .. }) => {
+                let confirmation = [checksum.as_slice(), &since_1970_ms(snapshot.confirmed_at).to_be_bytes()].concat();
+                open_private(&self.sibling(CONFIRMATION_SUFFIX), false)?.write_all(&confirmation)?;
+                checksum
+            }
+            None => self.write(&snapshot)?,
+        };
+        Ok(Saved { snapshot, checksum })
+    }
+
+    /// Replaces the file, and returns its checksum.
+    fn write(&self, Snapshot { graph, services, confirmed_at }: &Snapshot) -> io::Result<[u8; 4]> {
         let header = v1::ReadHeader { revision: graph.revision, ..Default::default() };
         let cache = v1::GraphCache {
             mesh: self.mesh.clone(),
             node: self.node.clone(),
             // Protobuf omits a field that is 0, but the file is recognised by this one.
-            confirmed_at_ms: millis(confirmed_at.duration_since(UNIX_EPOCH).unwrap_or_default()).max(1),
+            confirmed_at_ms: since_1970_ms(*confirmed_at).max(1),
             graph: Some(ReadResponse::with_header(header, Graph::clone(graph))),
             services: services.values().cloned().map(Into::into).collect(),
         };
         let message = cache.encode_to_vec();
         self.check_replaceable()?;
-        let mut temporary = self.path.clone().into_os_string();
-        temporary.push(".meshstore-tmp");
-        let mut options = File::options();
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let mut file = options.write(true).create(true).truncate(true).open(&temporary)?;
-        file.write_all(&[&crc32c::crc32c(&message).to_be_bytes(), message.as_slice()].concat())?;
+        let checksum = crc32c::crc32c(&message).to_be_bytes();
+        let temporary = self.sibling(TEMPORARY_SUFFIX);
+        let mut file = open_private(&temporary, true)?;
+        file.write_all(&[&checksum, message.as_slice()].concat())?;
         file.sync_data()?;
-        fs::rename(&temporary, &self.path)
+        fs::rename(&temporary, &self.path)?;
+        Ok(checksum)
     }
+
+    fn sibling(&self, suffix: &str) -> PathBuf {
+        let mut path = self.path.clone().into_os_string();
+        path.push(suffix);
+        path.into()
+    }
+}
+
+fn open_private(path: &Path, truncate: bool) -> io::Result<File> {
+    let mut options = File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options.write(true).create(true).truncate(truncate).open(path)
+}
+
+fn since_1970_ms(time: SystemTime) -> u64 {
+    millis(time.duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
 fn begins_like_cache(head: &[u8]) -> bool {

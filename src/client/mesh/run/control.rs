@@ -147,6 +147,11 @@ impl Control {
         self.outcome.borrow().is_some()
     }
 
+    /// Whether joins or lease renewals are currently failing.
+    pub(super) fn is_disconnected(&self) -> bool {
+        *self.is_disconnected.borrow()
+    }
+
     /// Waits until shutdown starts, and returns the run's outcome.
     pub(super) async fn ending(&self) -> Result<StopReason> {
         let mut outcome = self.outcome.subscribe();

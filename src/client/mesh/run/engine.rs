@@ -17,13 +17,14 @@ use serde::Serialize;
 use tokio::{sync::watch, time::timeout};
 
 use super::{
-    EngineOptions, HandlerError, Resolved, RunStatus, Service, StopReason,
+    EngineOptions, HandlerError, OutboxStatus, Resolved, RunStatus, Service, StopReason,
     cache::CacheFile,
     control::{Activity, Control},
     declarations::{self, Declared, WrittenVersions},
     dispatch::{Dispatcher, FINAL_CALL_TIMEOUT},
     job::{AsyncHandler, Handler},
     membership::{Joined, Membership},
+    outbox::{self, Outbox},
     replica::Replica,
     worker::Worker,
 };
@@ -34,10 +35,11 @@ use crate::{
 };
 
 impl EngineBuilder {
-    /// A runner, which keeps the node present and hands its messages to a handler. It reads the cache file, and does not contact the
-    /// store until it [runs](EngineRunner::run).
+    /// A runner, which keeps the node present and hands its messages to a handler. It reads the cache file, opens the outbox,
+    /// and does not contact the store until it [runs](EngineRunner::run).
     ///
-    /// Errors: `InvalidArgument`, also if the path of the cache names a file with other data.
+    /// Errors: `InvalidArgument`, also if the path of the cache names a file with other data, or if the outbox is in use, is damaged, or
+    /// has the mail of another node.
     pub fn runner(self, options: impl Into<EngineOptions>) -> Result<EngineRunner> {
         let options = options.into();
         options.run.check()?;
@@ -55,6 +57,8 @@ impl EngineBuilder {
         if let Some(cache) = &cache {
             cache.check()?;
         }
+        let open_outbox = |directory| Outbox::open(directory, options.outbox_limit_bytes, &presence.mesh, &name);
+        let outbox = options.outbox.as_deref().map(open_outbox).transpose()?;
         Ok(EngineRunner(Arc::new(Shared {
             control: Arc::new(Control::new(presence.client.without_fence())),
             declared: watch::Sender::new(Declared { state_json: presence.state_json.clone(), ..Declared::default() }),
@@ -62,6 +66,7 @@ impl EngineBuilder {
             written: watch::Sender::new(WrittenVersions::default()),
             joined: watch::Sender::new(None),
             replica: Replica::new(&name, cache),
+            outbox,
             name,
             options,
             builder: self,
@@ -97,6 +102,7 @@ struct Shared {
     written: watch::Sender<WrittenVersions>,
     joined: watch::Sender<Option<Joined>>,
     replica: Replica,
+    outbox: Option<Arc<Outbox>>,
 }
 
 /// The lease and fence of a running engine's current presence, for tying records and writes to that presence.
@@ -136,7 +142,8 @@ impl EngineRunner {
         Box::pin(self.0.run(RunMode::PresenceOnly)).await
     }
 
-    /// Makes [`run`](Self::run) withdraw the services, take no more messages, wait for its handlers, leave, and return.
+    /// Makes [`run`](Self::run) withdraw the services, take no more messages, wait for its handlers and its outbox, leave, and
+    /// return.
     pub fn stop(&self) {
         self.0.control.end(Ok(StopReason::Stopped));
     }
@@ -252,21 +259,32 @@ impl EngineRunner {
 
     /// Puts a message directly into the mailbox of a node, or of the nearest instance of a service. Returns its id.
     ///
-    /// Errors: those of [`mailbox`](Self::mailbox) and of [`Mailbox::send`].
+    /// With an [outbox](EngineOptions::outbox) it returns once the message is on the engine's disk, even before the engine runs. The
+    /// content can then have up to 1 MiB, and the store's refusals go to [`on_refused`](EngineOptions::on_refused).
+    ///
+    /// Errors: those of [`mailbox`](Self::mailbox) and of [`Mailbox::send`]. With an outbox: `InvalidArgument`; `ResourceExhausted` if
+    /// it is full; `Refused` if the run has ended; `Unknown` if the disk fails.
     pub async fn send(&self, to: impl Into<Recipient>, mail: impl Into<Mail>) -> Result<String> {
-        self.mailbox().await?.send(to, mail).await
+        match self.0.outbox {
+            Some(_) => self.send_through_outbox(self.0.unjoined_mailbox().addressed(to.into(), mail.into())).await,
+            None => self.mailbox().await?.send(to, mail).await,
+        }
     }
 
     /// Sends a message hop by hop to a node or a service, and lets it wait for a path until `ttl` is over. Returns its id.
     ///
-    /// Errors: those of [`mailbox`](Self::mailbox) and of [`Mailbox::route`].
+    /// Errors: those of [`mailbox`](Self::mailbox) and of [`Mailbox::route`]. With an outbox: as for [`send`](Self::send).
     pub async fn route(
         &self,
         destination: impl Into<Recipient>,
         mail: impl Into<Mail>,
         ttl: Option<Duration>,
     ) -> Result<String> {
-        self.mailbox().await?.route(destination, ttl.into_iter().fold(mail.into(), Mail::with_ttl)).await
+        let mail = ttl.into_iter().fold(mail.into(), Mail::with_ttl);
+        match self.0.outbox {
+            Some(_) => self.send_through_outbox(self.0.unjoined_mailbox().routed(destination.into(), mail)?).await,
+            None => self.mailbox().await?.route(destination, mail).await,
+        }
     }
 
     /// Sends a request directly to a node, or to the nearest instance of a service, and waits for the reply.
@@ -276,11 +294,31 @@ impl EngineRunner {
         self.mailbox().await?.request(to, mail, timeout).await
     }
 
-    /// Sends a message to each mailbox that subscribes to the subject; see [`Engine::publish`](crate::Engine::publish).
+    /// Sends a message to each mailbox that subscribes to the subject; see [`Engine::publish`](crate::Engine::publish). With an outbox
+    /// the receipt is empty, since the store has not seen the message yet.
     ///
-    /// Errors: those of [`mailbox`](Self::mailbox) and of [`Mailbox::publish`].
+    /// Errors: those of [`mailbox`](Self::mailbox) and of [`Mailbox::publish`]. With an outbox: as for [`send`](Self::send).
     pub async fn publish(&self, subject: impl Into<String>, mail: impl Into<Mail>) -> Result<MailReceipt> {
-        self.mailbox().await?.publish(subject, mail).await
+        if self.0.outbox.is_none() {
+            return self.mailbox().await?.publish(subject, mail).await;
+        }
+        self.send_through_outbox(self.0.unjoined_mailbox().published(subject.into(), mail.into())).await?;
+        Ok(MailReceipt::default())
+    }
+
+    /// Puts mail whose sender is [`name`](Self::name) into the outbox, and returns its id.
+    #[doc(hidden)] // For the Python package.
+    pub async fn send_through_outbox(&self, mail: Mail) -> Result<String> {
+        let outbox = self.0.outbox.as_ref().ok_or_else(|| Error::Refused("this engine has no outbox".into()))?;
+        if !outbox.is_owned() {
+            self.0.current().await?;
+        }
+        outbox.accept(mail).await
+    }
+
+    /// How many messages wait in the outbox, and since when; `None` if the engine has none.
+    pub fn outbox_status(&self) -> Option<OutboxStatus> {
+        self.0.outbox.as_ref().map(|outbox| outbox.status())
     }
 
     /// The paths from this node, which are served locally, and follow every change while the engine is present. Without a cache file,
@@ -313,6 +351,11 @@ impl Shared {
         declared.version += 1;
         self.declared.send_replace(declared);
         result
+    }
+
+    /// For addressing mail from the engine's name, which the outbox replaces with its address.
+    fn unjoined_mailbox(&self) -> Mailbox {
+        self.control.client.mailbox(&self.name)
     }
 
     async fn next_presence(&self) -> Joined {
@@ -356,27 +399,62 @@ impl Shared {
             let Joined { mesh_id, node_id, .. } = self.next_presence().await;
             replica.follow(control, &mesh_id, &node_id).await
         };
-        tokio::select! {
-            biased;
-            _ = control.ending() => {}
-            () = self.stay_joined(&membership, &mut dispatcher) => {}
-            never = replica.save_on_change() => match never {},
-            never = follow => match never {},
+        let stay_then_leave = async {
+            tokio::select! {
+                biased;
+                _ = control.ending() => {}
+                () = self.stay_joined(&membership, &mut dispatcher) => {}
+                never = replica.save_on_change() => match never {},
+                never = follow => match never {},
+            }
+            self.leave(&membership, dispatcher).await;
+        };
+        match &self.outbox {
+            None => stay_then_leave.await,
+            Some(outbox) => {
+                tokio::select! {
+                    biased;
+                    () = stay_then_leave => outbox.close().await,
+                    never = outbox::Sender::new(outbox, &options.on_refused).run(control, &self.joined) => match never {},
+                }
+            }
         }
-        self.leave(&membership, dispatcher).await;
         control.ending().await
+    }
+
+    /// The highest revision that an earlier run has left on disk; 0 if there is none.
+    fn revision_on_disk(&self) -> u64 {
+        self.replica.revision().max(self.outbox.as_ref().map_or(0, |outbox| outbox.last_token()))
+    }
+
+    /// Acts on a join, before anything else uses the presence. `seen_revision` is one from before it, or 0.
+    async fn record_join(&self, joined: &Joined, seen_revision: u64) {
+        if (1..joined.restored_at_revision).contains(&seen_revision) {
+            self.options.on_restored.0();
+        }
+        if let Some(outbox) = &self.outbox
+            && let Err(error) = outbox.record_join(joined.mailbox.name(), joined.fence.token).await
+        {
+            self.control.end(Err(error));
+        }
     }
 
     /// Joins, and rejoins whenever the presence ends, until the run ends.
     async fn stay_joined(&self, membership: &Membership<'_>, dispatcher: &mut Option<Dispatcher>) {
         let mut previous = None;
+        let mut seen_revision = self.revision_on_disk();
         while !self.control.is_ending() {
             let declared = self.declared.borrow().clone();
             let Some(joined) = membership.join(previous.as_ref(), &declared).await else { continue };
+            self.record_join(&joined, seen_revision).await;
+            seen_revision = joined.fence.token;
             if previous.is_some() {
                 self.control.degrade(Activity::Records, "the declarations are being restored".into());
             }
             self.joined.send_replace(Some(joined.clone()));
+            if self.control.is_ending() {
+                return;
+            }
             self.control.succeed(Activity::Membership);
             let owns_subscriptions = dispatcher.is_some();
             let write = declarations::write(
@@ -395,7 +473,7 @@ impl Shared {
             };
             tokio::select! {
                 biased;
-                () = membership.renew(joined.lease) => {}
+                () = membership.renew(&joined) => {}
                 () = write => {}
                 _ = consume => {}
             }
@@ -406,23 +484,31 @@ impl Shared {
         }
     }
 
-    /// Withdraws the services and stays present until the handlers have finished. Then saves the cache file and revokes
-    /// the lease.
+    /// Withdraws the services and stays present until the handlers have finished and the outbox is sent. Then saves the cache file and
+    /// revokes the lease.
     async fn leave(&self, membership: &Membership<'_>, dispatcher: Option<Dispatcher>) {
         let joined = self.joined.borrow().clone();
         let linger = async {
             if let Some(joined) = &joined {
                 // If this fails, the services end with the presence.
-                let _ = tokio::join!(joined.advertise(&[]), membership.renew(joined.lease));
+                let _ = tokio::join!(joined.advertise(&[]), membership.renew(joined));
             }
             pending().await
         };
-        if let Some(dispatcher) = dispatcher {
-            tokio::select! {
-                biased;
-                () = dispatcher.finish() => {}
-                () = linger => {}
+        let finish = async {
+            if let Some(dispatcher) = dispatcher {
+                dispatcher.finish().await;
             }
+            let is_connected = joined.is_some() && !self.control.is_disconnected();
+            if let Some(outbox) = self.outbox.as_ref().filter(|outbox| is_connected && outbox.is_owned()) {
+                // What is left waits for the next run.
+                let _ = timeout(self.options.run.shutdown_timeout, outbox.drained()).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = finish => {}
+            () = linger => {}
         }
         self.replica.save().await;
         if let Some(joined) = self.joined.send_replace(None)

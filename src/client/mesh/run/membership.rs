@@ -37,6 +37,8 @@ pub(super) struct Joined {
     pub(super) fence: Fence,
     pub(super) mesh_id: String,
     pub(super) node_id: String,
+    /// The first revision after the store was last restored; 0 if it never was.
+    pub(super) restored_at_revision: u64,
 }
 
 impl Joined {
@@ -101,15 +103,16 @@ impl<'a> Membership<'a> {
             Some(address) => (address.clone(), start(address).await?),
             None => presence.join_under_either_address(start).await?,
         };
-        let v1::JoinPresenceResponse { lease, fence, mesh_id, node_id, .. } = response;
+        let v1::JoinPresenceResponse { lease, fence, mesh_id, node_id, restored_at_revision, .. } = response;
         let v1::Fence { lock, token } = expected("fence", fence)?;
         let fence = Fence { lock, token };
         let mailbox = client.with_fence(fence.clone()).mailbox(address).of_engine(&presence.mesh, lease, *claim_time);
-        Ok(Joined { mailbox, lease, fence, mesh_id, node_id })
+        Ok(Joined { mailbox, lease, fence, mesh_id, node_id, restored_at_revision })
     }
 
-    /// Renews a lease until the store says that it has ended.
-    pub(super) async fn renew(&self, lease: u64) {
+    /// Renews a lease until the store says that it has ended, or that it was restored. The lease may have been in the backup, but later
+    /// declarations were not, so the engine must join again.
+    pub(super) async fn renew(&self, joined: &Joined) {
         let control = self.control;
         let interval = (self.builder.presence.ttl / 3).min(MAX_RENEWAL_INTERVAL);
         // The first renewal comes early, at a random time: the lease may have started long before the join response
@@ -118,9 +121,10 @@ impl<'a> Membership<'a> {
         loop {
             sleep_until(due_at).await;
             let sent_at = Instant::now();
-            let request = v1::KeepAliveRequest { ids: vec![lease] };
+            let request = v1::KeepAliveRequest { ids: vec![joined.lease] };
             let renewal = control.client.call_until(sent_at + 2 * interval, Preference::Leader, request);
             match control.monitor(Activity::Membership, Duration::ZERO, renewal).await {
+                Ok(response) if response.restored_at_revision > joined.fence.token => return,
                 Ok(_) => {
                     control.succeed(Activity::Membership);
                     due_at = sent_at + interval;

@@ -10,8 +10,9 @@
 //! | `membership` | joins, renews, and joins again |
 //! | `declarations` | writes the links, services, state and subscriptions that the program has set |
 //! | `replica` | follows the graph and the services, and keeps the `cache` file |
+//! | `outbox` | sends the mail that waits on the engine's disk |
 //!
-//! The last three run only for engines.
+//! The last four run only for engines.
 
 mod cache;
 mod control;
@@ -22,6 +23,7 @@ mod job;
 mod mailbox;
 mod membership;
 mod options;
+mod outbox;
 mod replica;
 mod worker;
 
@@ -33,6 +35,7 @@ pub use self::{
     job::{Handler, HandlerError, Job},
     mailbox::MailboxRunner,
     options::{EngineOptions, RunOptions},
+    outbox::{OutboxStatus, RefusedMail},
     replica::{Instance, Resolved},
     worker::Undeliverable,
 };

@@ -2,13 +2,15 @@
 
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
+use futures_util::future::BoxFuture;
 use meshstore_api::{Error, Result, limits};
 
-use super::Undeliverable;
+use super::{RefusedMail, Undeliverable};
 
 /// The cap of the exponential retry delay.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 const MAX_INITIAL_RETRY_DELAY: Duration = Duration::from_millis(limits::DELAY_MAX_MS);
+const DEFAULT_OUTBOX_LIMIT_BYTES: u64 = 256 << 20;
 
 /// How a runner handles messages.
 #[derive(Clone, Debug)]
@@ -19,15 +21,23 @@ pub struct RunOptions {
     retry_delay: Duration,
     pub(super) handler_timeout: Duration,
     pub(super) shutdown_timeout: Duration,
-    pub(super) on_undeliverable: NoticeCallback,
+    pub(super) on_undeliverable: Callback<dyn Fn(Undeliverable) + Send + Sync>,
 }
 
-#[derive(Clone)]
-pub(super) struct NoticeCallback(pub(super) Arc<dyn Fn(Undeliverable) + Send + Sync>);
+/// A function of the program.
+pub(super) struct Callback<F: ?Sized>(pub(super) Arc<F>);
 
-impl fmt::Debug for NoticeCallback {
+pub(super) type RefusalCallback = Callback<dyn Fn(RefusedMail) -> BoxFuture<'static, ()> + Send + Sync>;
+
+impl<F: ?Sized> Clone for Callback<F> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<F: ?Sized> fmt::Debug for Callback<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NoticeCallback").finish_non_exhaustive()
+        f.debug_struct("Callback").finish_non_exhaustive()
     }
 }
 
@@ -42,7 +52,7 @@ impl Default for RunOptions {
             retry_delay: Duration::from_secs(1),
             handler_timeout: Duration::from_secs(600),
             shutdown_timeout: Duration::from_secs(10),
-            on_undeliverable: NoticeCallback(Arc::new(warn)),
+            on_undeliverable: Callback(Arc::new(warn)),
         }
     }
 }
@@ -78,7 +88,7 @@ impl RunOptions {
     /// Sets the callback for notices that routed mail from this mailbox was undeliverable. Such notices bypass the
     /// handler. Default: log a warning.
     pub fn on_undeliverable(self, callback: impl Fn(Undeliverable) + Send + Sync + 'static) -> Self {
-        Self { on_undeliverable: NoticeCallback(Arc::new(callback)), ..self }
+        Self { on_undeliverable: Callback(Arc::new(callback)), ..self }
     }
 
     /// Errors: `InvalidArgument`.
@@ -112,6 +122,10 @@ impl RunOptions {
 pub struct EngineOptions {
     pub(super) run: RunOptions,
     pub(super) cache: Option<PathBuf>,
+    pub(super) outbox: Option<PathBuf>,
+    pub(super) outbox_limit_bytes: u64,
+    pub(super) on_refused: RefusalCallback,
+    pub(super) on_restored: Callback<dyn Fn() + Send + Sync>,
     pub(super) assume_links: bool,
     pub(super) handle_transit: bool,
 }
@@ -124,7 +138,21 @@ impl Default for EngineOptions {
 
 impl From<RunOptions> for EngineOptions {
     fn from(run: RunOptions) -> Self {
-        Self { run, cache: None, assume_links: true, handle_transit: false }
+        let log_refusal = |RefusedMail { mail, reason, .. }| -> BoxFuture<'static, ()> {
+            tracing::error!(message_id = mail.map(|mail| mail.message.id), reason, "the outbox has dropped a message");
+            Box::pin(async {})
+        };
+        let log_restore = || tracing::warn!("the store was restored from a backup, so recent writes may be lost");
+        Self {
+            run,
+            cache: None,
+            outbox: None,
+            outbox_limit_bytes: DEFAULT_OUTBOX_LIMIT_BYTES,
+            on_refused: Callback(Arc::new(log_refusal)),
+            on_restored: Callback(Arc::new(log_restore)),
+            assume_links: true,
+            handle_transit: false,
+        }
     }
 }
 
@@ -132,6 +160,42 @@ impl EngineOptions {
     /// Keeps the graph and the services in this file, and serves them from it at the next start until the store responds.
     pub fn cache(self, path: impl Into<PathBuf>) -> Self {
         Self { cache: Some(path.into()), ..self }
+    }
+
+    /// Keeps an outbox in this directory, which is created if needed. The runner's `send`, `route` and `publish` then return once the
+    /// message is synced there, and the store gets each message exactly once and in order, whenever it can be reached.
+    pub fn outbox(self, directory: impl Into<PathBuf>) -> Self {
+        Self { outbox: Some(directory.into()), ..self }
+    }
+
+    /// The outbox refuses a message with which those that wait would exceed this size. Default: 256 MiB.
+    pub fn outbox_limit(self, bytes: u64) -> Self {
+        Self { outbox_limit_bytes: bytes, ..self }
+    }
+
+    /// Sets the callback for messages that the outbox has accepted, but that the store refuses for good, that expire in it, or that
+    /// are damaged. A message is deleted when the callback returns, so a crash may repeat the call. It must not block. Default: log an
+    /// error.
+    pub fn on_refused(self, callback: impl Fn(RefusedMail) + Send + Sync + 'static) -> Self {
+        self.on_refused_async(move |refused| {
+            callback(refused);
+            Box::pin(async {})
+        })
+    }
+
+    /// Like [`on_refused`](Self::on_refused), but the message is deleted when the future has finished.
+    #[doc(hidden)] // For the Python package.
+    pub fn on_refused_async(
+        self,
+        callback: impl Fn(RefusedMail) -> BoxFuture<'static, ()> + Send + Sync + 'static,
+    ) -> Self {
+        Self { on_refused: Callback(Arc::new(callback)), ..self }
+    }
+
+    /// Sets the callback for when the engine finds that the store was restored from a backup or recovered, so that recent writes may be
+    /// lost. With a cache file or an outbox, it also notices a restore from while it was not running. Default: log a warning.
+    pub fn on_restored(self, callback: impl Fn() + Send + Sync + 'static) -> Self {
+        Self { on_restored: Callback(Arc::new(callback)), ..self }
     }
 
     /// Whether the links to all neighbours count as up until the engine reports otherwise. Default: true.

@@ -30,7 +30,7 @@ use tokio::{
 };
 
 use super::{
-    cache::CacheFile,
+    cache::{CacheFile, Saved},
     control::{Control, is_transient},
     wall_time,
 };
@@ -83,6 +83,27 @@ pub(super) struct Snapshot {
     pub(super) confirmed_at: SystemTime,
 }
 
+impl Snapshot {
+    /// Whether the two differ at most in when they were seen.
+    pub(super) fn has_content_of(&self, other: &Self) -> bool {
+        let Graph { mesh_id, revision: _, nodes, routes, presences, links } = self.graph.as_ref();
+        let has_same_graph = Arc::ptr_eq(&self.graph, &other.graph)
+            || (*mesh_id == other.graph.mesh_id
+                && *presences == other.graph.presences
+                && *links == other.graph.links
+                && *nodes == other.graph.nodes
+                && *routes == other.graph.routes);
+        has_same_graph && self.services == other.services
+    }
+}
+
+/// The result of the last write of the cache file.
+#[derive(Debug, Default)]
+struct LastSave {
+    saved: Option<Saved>,
+    has_failed: bool,
+}
+
 /// The services as the store has last listed them.
 #[derive(Clone, Debug)]
 struct ServiceListing {
@@ -104,8 +125,8 @@ pub(super) struct Replica {
     feed: GraphFeed,
     paths: Paths,
     requested: Notify,
-    /// Locked while the cache file is written. The value says whether the last write failed.
-    saving: Arc<Mutex<bool>>,
+    /// Locked while the cache file is written.
+    saving: Arc<Mutex<LastSave>>,
 }
 
 impl Replica {
@@ -142,6 +163,11 @@ impl Replica {
     fn scaled(&self, interval: Duration) -> Duration {
         let nodes = u32::try_from(self.paths.graph().nodes.len()).unwrap_or(u32::MAX);
         interval * nodes.max(FEW_NODES) / FEW_NODES
+    }
+
+    /// The revision of the graph; 0 before there is one.
+    pub(super) fn revision(&self) -> u64 {
+        self.paths.revision()
     }
 
     pub(super) fn age(&self) -> Option<Duration> {
@@ -297,17 +323,17 @@ impl Replica {
         pending().await
     }
 
-    /// Writes the cache file, if there is one.
+    /// Brings the cache file up to date, if there is one.
     pub(super) async fn save(&self) {
         let Some(cache) = self.cache.clone() else { return };
         // The write keeps the lock even if this future is dropped.
-        let mut has_failed = Arc::clone(&self.saving).lock_owned().await;
+        let mut last = Arc::clone(&self.saving).lock_owned().await;
         let Some(ServiceListing { services, at }) = self.listed() else { return };
         let snapshot = Snapshot { graph: self.paths.graph(), services, confirmed_at: at };
         let path = cache.path.clone();
         let write = move || {
-            let error = cache.write(&snapshot).err();
-            let had_failed = std::mem::replace(&mut *has_failed, error.is_some());
+            let error = cache.save(snapshot, last.saved.take()).map(|saved| last.saved = Some(saved)).err();
+            let had_failed = std::mem::replace(&mut last.has_failed, error.is_some());
             error.filter(|_| !had_failed)
         };
         if let Ok(Some(error)) = spawn_blocking(write).await {

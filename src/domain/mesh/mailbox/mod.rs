@@ -38,6 +38,7 @@ pub mod handover;
 pub mod metered;
 pub mod moves;
 mod ordering;
+pub mod outbox_cursor;
 pub mod purge;
 pub mod receive;
 pub mod request;

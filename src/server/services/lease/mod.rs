@@ -11,7 +11,7 @@ use meshstore_api::{
     },
     proto::v1,
 };
-use meshstore_core::View;
+use meshstore_core::{View, epoch};
 use meshstore_domain::{lease, lease_keys, presence::last_presence};
 use meshstore_node::Node;
 use tonic::Response;
@@ -42,7 +42,13 @@ impl handlers::Lease for Lease {
     async fn keep_alive(self: Arc<Self>, request: Request<v1::KeepAliveRequest>) -> RpcResult<v1::KeepAliveResponse> {
         let (call, v1::KeepAliveRequest { ids }) = Call::open(request).await?;
         let (revision, renewal) = operations::keep_alive(self.node.as_ref(), call.caller(None)?, &ids).await?;
-        Ok(Response::new(v1::KeepAliveResponse { revision, leader_id: self.node.id(), ..renewal.into() }))
+        let restored_at_revision = self.node.last_change(&[epoch::SCOPE]);
+        Ok(Response::new(v1::KeepAliveResponse {
+            revision,
+            leader_id: self.node.id(),
+            restored_at_revision,
+            ..renewal.into()
+        }))
     }
 
     async fn revoke(self: Arc<Self>, request: Request<v1::RevokeLeaseRequest>) -> RpcResult<v1::WriteResponse> {

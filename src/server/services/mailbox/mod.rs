@@ -1,6 +1,7 @@
 //! The `Mailbox` service: messages as work queues.
 
 pub(super) mod operations;
+mod outbox;
 pub(super) mod owner;
 mod request;
 pub(super) mod routing;
@@ -192,6 +193,14 @@ impl handlers::Mailbox for Mailbox {
         let (WriteResult { revision, succeeded }, receipts) = committing.await?;
         let receipts = list::convert(receipts);
         Ok(Response::new(v1::CommitMailResponse { revision, leader_id: self.node.id(), succeeded, receipts }))
+    }
+
+    async fn send_from_outbox(
+        self: Arc<Self>,
+        request: Request<v1::SendFromOutboxRequest>,
+    ) -> RpcResult<v1::SendFromOutboxResponse> {
+        let (call, request) = Call::open_addressed(&self.node, request).await?;
+        Ok(Response::new(outbox::send(&self.node, &self.meshes, call.caller(None)?, request).await?))
     }
 
     async fn consume(self: Arc<Self>, request: Request<v1::ConsumeRequest>) -> RpcResult<v1::ConsumeResponse> {

@@ -46,6 +46,11 @@ pub(in crate::services) fn damage(write: &mut Write) {
         operations
             .retain(|one| !matches!(one, Operation::Put { key, .. } if key.scope().keyspace == keyspace::MAIL_MOVES));
     }
+    if Bug::CursorNotMoved.is_on() {
+        operations.retain(
+            |one| !matches!(one, Operation::Put { key, .. } if key.scope().keyspace == keyspace::OUTBOX_CURSORS),
+        );
+    }
     if Bug::NeverUnblocked.is_on() && operations.iter().any(|operation| matches!(operation, Operation::Delete { .. })) {
         operations.retain(|operation| match operation {
             Operation::Reindex { entries, .. } => entries.iter().all(|entry| entry.scope != INDEX_MESSAGE_READY),

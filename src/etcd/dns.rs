@@ -2,8 +2,14 @@
 //!
 //! Each key references the engine that advertises the service. So it is deleted in the transaction that ends the
 //! presence, and keys that other writers put in the same zone are never touched.
+//!
+//! CoreDNS makes an alias (CNAME) of each key with a host name, and a name may have either addresses or a single alias (RFC 2181,
+//! 10.1). So an instance on a node with a host name is published only if it is the first of a service that has no address.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use meshstore_api::{
     Result, limits,
@@ -17,7 +23,10 @@ use meshstore_core::View;
 use meshstore_domain::{
     Write,
     kv::raw::{self, Raw},
-    presence::{engine, meshes::Meshes},
+    presence::{
+        engine,
+        meshes::{Mesh, Meshes},
+    },
 };
 use serde_json::json;
 
@@ -44,9 +53,9 @@ pub fn reconcile(view: &View, meshes: &Meshes, zone: Option<&str>) -> Result<Wri
     let mut taken = BTreeSet::from([WILDCARD.to_owned()]);
     for mesh in meshes.iter() {
         let mesh_label = unique_label(&mesh.name, &mut taken);
-        for (node, services) in mesh.advertised() {
-            let record = |service: &Service| Some((key(zone?, &mesh_label, service, node), value(service, node)));
-            let changes = changes(view, &namespace, &node.id, services.iter().filter_map(record).collect())?;
+        for (node, services) in published(mesh) {
+            let desired = zone.map(|zone| records(zone, &mesh_label, node, &services)).unwrap_or_default();
+            let changes = changes(view, &namespace, &node.id, desired)?;
             if !changes.is_empty() && operations.len() < BATCH_OPERATIONS {
                 guards.push(Compare::Exists { key: engine::reference(&node.id).key, exists: true });
                 operations.extend(changes);
@@ -59,6 +68,33 @@ pub fn reconcile(view: &View, meshes: &Meshes, zone: Option<&str>) -> Result<Wri
     let mut write = namespace.write(view, guards, operations)?;
     history::ensure_started(&mut write, view, &namespace)?;
     Ok(write)
+}
+
+/// Each running engine, with those of its instances that get a key.
+fn published(mesh: &Mesh) -> Vec<(&Node, Vec<Service>)> {
+    let has_address = |node: &Node| node.ip_address.parse::<IpAddr>().is_ok();
+    let mut engines: Vec<_> = mesh.advertised().collect();
+    let with_addresses = engines.iter().filter(|(node, _)| has_address(node)).flat_map(|(_, services)| services);
+    let mut taken: BTreeSet<String> = with_addresses.map(|service| service.name.clone()).collect();
+    for (_, services) in engines.iter_mut().filter(|(node, _)| !has_address(node)) {
+        services.retain(|service| taken.insert(service.name.clone()));
+    }
+    engines
+}
+
+/// The keys and values for a node's instances. The first of a service is `NODE-ID.SERVICE.MESH.ZONE`, and further ones have `-PORT`
+/// after the id. Unlike node names, ids remain unique when converted to DNS labels.
+fn records(zone: &str, mesh_label: &str, node: &Node, services: &[Service]) -> BTreeMap<Vec<u8>, String> {
+    let zone = zone.rsplit('.').collect::<Vec<_>>().join("/");
+    let mut records = BTreeMap::new();
+    for Service { name, port, .. } in services {
+        let mut key = format!("/skydns/{zone}/{mesh_label}/{name}/{}", label(&node.id));
+        if records.contains_key(key.as_bytes()) {
+            key = format!("{key}-{port}");
+        }
+        records.insert(key.into_bytes(), json!({ "host": node.ip_address, "port": port, "ttl": TTL_S }).to_string());
+    }
+    records
 }
 
 /// The puts and deletes that make a node's published keys and values equal to `desired`.
@@ -86,17 +122,6 @@ fn changes(
         operations.push(operation);
     }
     Ok(operations)
-}
-
-/// The key for `NODE-ID.SERVICE.MESH.ZONE`. It uses the node's id because, unlike node names, ids remain unique when
-/// converted to DNS labels.
-fn key(zone: &str, mesh_label: &str, service: &Service, node: &Node) -> Vec<u8> {
-    let zone: Vec<&str> = zone.rsplit('.').collect();
-    format!("/skydns/{}/{}/{}/{}", zone.join("/"), mesh_label, service.name, label(&node.id)).into()
-}
-
-fn value(service: &Service, node: &Node) -> String {
-    json!({ "host": node.ip_address, "port": service.port, "ttl": TTL_S }).to_string()
 }
 
 /// The label of a mesh. If an older mesh has it, it ends with a hash of the name.

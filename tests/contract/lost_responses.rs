@@ -488,6 +488,7 @@ async fn topology(script: &mut Script) {
     script
         .write("Presence/Advertise", json!({"node": "a", "token": started["fence"]["token"], "services": services}))
         .await;
+    script.write("Presence/ReportGraphRevision", json!({"node": "a", "revision": started["revision"]})).await;
 
     script.write("Topology/DeleteRoute", json!({"meshId": mesh, "sourceNodeId": first, "targetNodeId": second})).await;
     script.write("Topology/LeaveMesh", json!({"meshId": mesh, "nodeId": second})).await;

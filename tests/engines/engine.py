@@ -50,6 +50,8 @@ def execute(engine: meshstore.EngineRunner, line: str) -> str:
             engine.ready()
         case ["advertise", name, readiness]:
             engine.advertise(name, port=8443, tags=["v2"], ready=readiness == "ready")
+        case ["add-instance", name, port, tag, readiness]:
+            engine.add_instance(name, port=int(port), tags=[tag], ready=readiness == "ready")
         case ["withdraw", name]:
             engine.withdraw(name)
         case ["link", peer, state]:

@@ -103,6 +103,10 @@ async fn execute(engine: &EngineRunner, line: &str) -> Result<String> {
         ["advertise", name, readiness] => {
             engine.advertise(Service::new(name).port(8443).tag("v2").ready(readiness == "ready"))?
         }
+        ["add-instance", name, port, tag, readiness] => {
+            let port = port.parse().unwrap_or_default();
+            engine.add_instance(Service::new(name).port(port).tag(tag).ready(readiness == "ready"))?
+        }
         ["withdraw", name] => engine.withdraw(name),
         ["link", peer, state] => engine.report_link(peer, if state == "up" { Link::up() } else { Link::down() })?,
         ["state", text] => engine.set_state(text)?,

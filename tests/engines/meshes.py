@@ -88,6 +88,18 @@ class Mesh:
         """The fencing token of a node that is present. Each join has a higher one."""
         return int(self.db.topology.presence(self.address(node))["presence"]["token"])
 
+    def applied(self, node: str) -> Any:
+        """The `AppliedInfo` of a node."""
+        return next(applied for applied in self.db.topology.applied(self.id())["nodes"] if applied["node_name"] == node)
+
+    def behind(self) -> list[str]:
+        """The nodes that have not applied the last change."""
+        progress = self.db.topology.applied(self.id())
+        return [node["node_name"] for node in progress["nodes"] if node["revision"] < progress["revision"]]
+
+    def id(self) -> str:
+        return str(self.db.call("Presence/ShowGraph", {"mesh_name": self.name})["mesh_id"])
+
     def drain(self, node: str) -> None:
         self._set_status(node, "STATUS_STOPPING")
 
@@ -95,13 +107,10 @@ class Mesh:
         self._set_status(node, "STATUS_ACTIVE")
 
     def evict(self, node: str) -> None:
-        self.db.topology.evict_node(self._id(), self.health(node)["node_id"], reason="a scenario")
+        self.db.topology.evict_node(self.id(), self.health(node)["node_id"], reason="a scenario")
 
     def _set_status(self, node: str, status: str) -> None:
-        self.db.topology.modify_node(self._id(), self.health(node)["node_id"], status=status)
-
-    def _id(self) -> str:
-        return str(self.db.call("Presence/ShowGraph", {"mesh_name": self.name})["mesh_id"])
+        self.db.topology.modify_node(self.id(), self.health(node)["node_id"], status=status)
 
 
 def _route(ends: str, cost: int) -> dict[str, object]:

@@ -8,7 +8,7 @@ import pytest
 from meshstore.testing import Cluster, command
 
 import coredns
-from waiting import until_equal
+from waiting import until, until_equal
 
 NAME = "billing.geant.mesh.internal"
 
@@ -76,6 +76,51 @@ def test_only_usable_instances_have_records(mesh, resolver, programs):
     de.declare("withdraw billing", "advertise billing-eu ready")
     resolves()
     until_equal(lambda: resolver.dig("billing-eu.geant.mesh.internal"), [mesh.hosts["de1.de"]])
+
+
+def test_each_instance_of_a_node_has_an_srv_record(mesh, resolver, programs):
+    [de] = start_billing(mesh, programs["rust"], ["de1.de"])
+    host = mesh.hosts["de1.de"]
+
+    def instances():
+        records = [record.split() for record in resolver.dig(NAME, "SRV")]
+        return sorted((record[-2], resolver.dig(record[-1])) for record in records)
+
+    de.declare("add-instance billing 8080 v1 ready")
+    until_equal(instances, [("8080", [host]), ("8443", [host])])
+    assert resolver.dig(NAME) == [host]
+    de.declare("add-instance billing 8080 v1 unready")
+    until_equal(instances, [("8443", [host])])
+
+
+def test_a_name_has_either_addresses_or_one_alias(mesh, resolver, programs):
+    for node in ("fr1.fr", "uk1.uk"):
+        mesh.db.topology.modify_node(mesh.id(), mesh.health(node)["node_id"], ip_address=f"{node}.example")
+    de, fr, uk = start_billing(mesh, programs["rust"], mesh.hosts)
+    uk.declare("add-instance billing 8080 v1 ready")
+    # Records are published in the order of the changes, so the others are complete once this one is there.
+    uk.declare("advertise last ready")
+    until_equal(lambda: resolver.dig("last.geant.mesh.internal"), ["uk1.uk.example."])
+    assert resolver.dig(NAME) == [mesh.hosts["de1.de"]]
+
+    de.stop()
+    until(lambda: resolver.dig(NAME) in (["fr1.fr.example."], ["uk1.uk.example."]))
+    fr.stop()
+    until_equal(lambda: resolver.dig(NAME), ["uk1.uk.example."])
+    assert resolver.dig(NAME, "SRV") == ["10 100 8080 uk1.uk.example."]
+
+
+def test_an_absence_is_cached_no_longer_than_a_record(mesh, resolver, programs):
+    start_billing(mesh, programs["rust"], ["de1.de"])
+
+    def ttls(question):
+        lines = resolver.run(f"dig @127.0.0.1 -p {resolver.port} +noall +answer +authority {question}")
+        return [(line.split()[3], line.split()[1]) for line in lines]
+
+    until_equal(lambda: ttls(NAME), [("A", "1")])
+    # Resolvers keep a negative answer for at most the TTL of its SOA record (RFC 2308, 5).
+    assert ttls("shop.geant.mesh.internal") == [("SOA", "1")]
+    assert ttls(f"{NAME} AAAA") == [("SOA", "1")]
 
 
 def test_records_follow_changes_after_the_leader_has_failed(cluster, mesh, resolver, programs):

@@ -49,6 +49,31 @@ def test_resolve_lists_usable_instances_nearest_first(new_mesh, program):
     resolves("")
 
 
+def test_a_node_has_several_instances_and_a_tag_selects_among_them(new_mesh, program):
+    mesh = new_mesh("ab", {"a-b": 1})
+    a, b = mesh.start_all(program, "ab")
+
+    def resolves(selector, *instances):
+        until_equal(lambda: b.do(f"resolve {selector}").split(), list(instances))
+
+    a.declare("add-instance web 81 v1.2 ready", "add-instance web 80 v2 ready", "add-instance shop 80 v2 ready")
+    b.declare("add-instance web 90 v2 ready")
+    resolves("web", "b=127.0.1.2:90/v2", "a=127.0.1.1:80/v2", "a=127.0.1.1:81/v1.2")
+    resolves("v2.web", "b=127.0.1.2:90/v2", "a=127.0.1.1:80/v2")
+    resolves("v1.2.web", "a=127.0.1.1:81/v1.2")
+    resolves("v3.web")
+    assert b.attempt("resolve .web").startswith("error invalid")
+
+    b.declare("withdraw web")
+    a.declare("add-instance web 80 v2 unready")
+    resolves("web", "a=127.0.1.1:81/v1.2")
+    assert mesh.services("a") == ["shop", "web", "web"]
+    a.declare("advertise web ready")
+    resolves("web", "a=127.0.1.1:8443/v2")
+    a.declare("add-instance web 80 v2 ready", "withdraw web")
+    assert mesh.services("a") == ["shop"]
+
+
 def test_mail_for_a_service_goes_to_the_nearest_usable_instance(new_mesh, program):
     mesh = new_mesh("abcd", ROUTES)
     a, b, c, d = start_billing(mesh, program)

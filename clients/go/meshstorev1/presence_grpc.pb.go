@@ -42,6 +42,10 @@ type PresenceClient interface {
 	// Reports that a node has applied a revision of the topology, like `Topology.ReportApplied`, or that it could not. The report
 	// outlives the presence; `Topology.ShowApplied` shows it. FENCED as for ReportLinks. NOT_FOUND if there is no such node.
 	ReportRevision(ctx context.Context, in *ReportRevisionRequest, opts ...grpc.CallOption) (*WriteResponse, error)
+	// Reports up to which revision a running engine's copy of the graph is current: once the copy shows the engine's presence, and
+	// after each change of a node or route. The report ends with the presence. `AppliedInfo` says how it counts. FENCED as for
+	// ReportLinks. NOT_FOUND if there is no such node, or, without a token, if the node is not present.
+	ReportGraphRevision(ctx context.Context, in *ReportGraphRevisionRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Shows whether a node is present, and its link reports. NOT_FOUND if there is no such node.
 	Show(ctx context.Context, in *ShowPresenceRequest, opts ...grpc.CallOption) (*ShowPresenceResponse, error)
 	// Shows the graph of a mesh at one revision: its nodes and routes, who is present, and all link reports. To keep a copy current,
@@ -53,7 +57,8 @@ type PresenceClient interface {
 	// a presence is not listed: an item is valid only while the graph shows its node as present with its `token`.
 	//
 	// To *resolve* a name from a node, take the ready services of that name on nodes that are not drained and that a path by COST
-	// reaches, which includes the node itself. Order them by that cost, and then by the name of the node.
+	// reaches, which includes the node itself. Order them by that cost, then by the name of the node, and then by port. For `TAG.NAME`,
+	// where the name follows the last dot, take only those with the tag.
 	ListServices(ctx context.Context, in *ListServicesRequest, opts ...grpc.CallOption) (*ListServicesResponse, error)
 	// Computes the shortest paths from a node to the others of its mesh, at one revision. Clients that compute paths from the graph
 	// themselves get the same result by these rules. Names are compared by their UTF-8 bytes.
@@ -126,6 +131,15 @@ func (c *presenceClient) ReportLinks(ctx context.Context, in *ReportLinksRequest
 func (c *presenceClient) ReportRevision(ctx context.Context, in *ReportRevisionRequest, opts ...grpc.CallOption) (*WriteResponse, error) {
 	out := new(WriteResponse)
 	err := c.cc.Invoke(ctx, "/meshstore.v1.Presence/ReportRevision", in, out, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *presenceClient) ReportGraphRevision(ctx context.Context, in *ReportGraphRevisionRequest, opts ...grpc.CallOption) (*WriteResponse, error) {
+	out := new(WriteResponse)
+	err := c.cc.Invoke(ctx, "/meshstore.v1.Presence/ReportGraphRevision", in, out, opts...)
 	if err != nil {
 		return nil, err
 	}
@@ -206,6 +220,10 @@ type PresenceServer interface {
 	// Reports that a node has applied a revision of the topology, like `Topology.ReportApplied`, or that it could not. The report
 	// outlives the presence; `Topology.ShowApplied` shows it. FENCED as for ReportLinks. NOT_FOUND if there is no such node.
 	ReportRevision(context.Context, *ReportRevisionRequest) (*WriteResponse, error)
+	// Reports up to which revision a running engine's copy of the graph is current: once the copy shows the engine's presence, and
+	// after each change of a node or route. The report ends with the presence. `AppliedInfo` says how it counts. FENCED as for
+	// ReportLinks. NOT_FOUND if there is no such node, or, without a token, if the node is not present.
+	ReportGraphRevision(context.Context, *ReportGraphRevisionRequest) (*WriteResponse, error)
 	// Shows whether a node is present, and its link reports. NOT_FOUND if there is no such node.
 	Show(context.Context, *ShowPresenceRequest) (*ShowPresenceResponse, error)
 	// Shows the graph of a mesh at one revision: its nodes and routes, who is present, and all link reports. To keep a copy current,
@@ -217,7 +235,8 @@ type PresenceServer interface {
 	// a presence is not listed: an item is valid only while the graph shows its node as present with its `token`.
 	//
 	// To *resolve* a name from a node, take the ready services of that name on nodes that are not drained and that a path by COST
-	// reaches, which includes the node itself. Order them by that cost, and then by the name of the node.
+	// reaches, which includes the node itself. Order them by that cost, then by the name of the node, and then by port. For `TAG.NAME`,
+	// where the name follows the last dot, take only those with the tag.
 	ListServices(context.Context, *ListServicesRequest) (*ListServicesResponse, error)
 	// Computes the shortest paths from a node to the others of its mesh, at one revision. Clients that compute paths from the graph
 	// themselves get the same result by these rules. Names are compared by their UTF-8 bytes.
@@ -262,6 +281,9 @@ func (UnimplementedPresenceServer) ReportLinks(context.Context, *ReportLinksRequ
 }
 func (UnimplementedPresenceServer) ReportRevision(context.Context, *ReportRevisionRequest) (*WriteResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method ReportRevision not implemented")
+}
+func (UnimplementedPresenceServer) ReportGraphRevision(context.Context, *ReportGraphRevisionRequest) (*WriteResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method ReportGraphRevision not implemented")
 }
 func (UnimplementedPresenceServer) Show(context.Context, *ShowPresenceRequest) (*ShowPresenceResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Show not implemented")
@@ -381,6 +403,24 @@ func _Presence_ReportRevision_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Presence_ReportGraphRevision_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReportGraphRevisionRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PresenceServer).ReportGraphRevision(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: "/meshstore.v1.Presence/ReportGraphRevision",
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PresenceServer).ReportGraphRevision(ctx, req.(*ReportGraphRevisionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Presence_Show_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ShowPresenceRequest)
 	if err := dec(in); err != nil {
@@ -494,6 +534,10 @@ var _Presence_serviceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ReportRevision",
 			Handler:    _Presence_ReportRevision_Handler,
+		},
+		{
+			MethodName: "ReportGraphRevision",
+			Handler:    _Presence_ReportGraphRevision_Handler,
 		},
 		{
 			MethodName: "Show",

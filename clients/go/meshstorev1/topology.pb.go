@@ -4586,7 +4586,9 @@ func (x *NodeSelector) GetRegionId() string {
 	return ""
 }
 
-// Which revision a node has applied.
+// Which revision a node has applied. If its last report with `ReportApplied` or `Presence.ReportRevision` is a failure or has a
+// revision above 0, only that counts. Otherwise a running engine that is present has applied the current revision, unless it keeps a
+// copy of the graph that lacks a change of a node or route (`Presence.ReportGraphRevision`).
 type AppliedInfo struct {
 	state         protoimpl.MessageState
 	sizeCache     protoimpl.SizeCache
@@ -4594,7 +4596,7 @@ type AppliedInfo struct {
 
 	NodeId   string `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	NodeName string `protobuf:"bytes,2,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
-	// The revision that the node has reported; 0: it has never reported one.
+	// The revision that the node has applied; 0: none is known.
 	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	// When it reported that, in milliseconds since 1970; 0: never.
 	ReportedAtMs uint64 `protobuf:"varint,4,opt,name=reported_at_ms,json=reportedAtMs,proto3" json:"reported_at_ms,omitempty"`

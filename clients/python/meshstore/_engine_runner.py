@@ -95,7 +95,7 @@ class Resolved:
     """The instances of a service."""
 
     instances: list[Instance]
-    """Ordered by cost, then by node name."""
+    """Ordered by cost, then by node name, then by port."""
     age: float
     """How many seconds ago the store last confirmed the instances: up to about 5 while the engine is connected."""
 
@@ -171,12 +171,18 @@ class EngineRunner(Runner[M], Sender[M], LeaseScope[M, Engine[M]]):
         return Engine(self._link, guard, settings.mesh, self.name, self._claim_time)
 
     def advertise(self, name: str, *, port: int = 0, tags: Iterable[str] = (), ready: bool = True) -> None:
-        """Advertises a service, replacing any with the same name. Unless it is `ready`, it is listed but never resolved."""
-        service = {"name": text("name", name), "port": port, "tags": as_list("tags", tags)}
-        self._native_runner.advertise({**service, "ready": flag("ready", ready)})
+        """Advertises an instance of a service, in place of all of this node's instances with that name.
+
+        Unless it is `ready`, it is listed but never resolved.
+        """
+        self._native_runner.advertise(_service_fields(name, port, tags, ready=ready))
+
+    def add_instance(self, name: str, *, port: int = 0, tags: Iterable[str] = (), ready: bool = True) -> None:
+        """Advertises a further instance of a service, or replaces the one with this name and port."""
+        self._native_runner.add_instance(_service_fields(name, port, tags, ready=ready))
 
     def withdraw(self, name: str) -> None:
-        """Stops advertising a service."""
+        """Stops advertising all instances of a service."""
         self._native_runner.withdraw(text("name", name))
 
     def report_link(self, peer: str, *, up: bool = True, latency: Seconds | None = None, loss: float = 0) -> None:
@@ -217,7 +223,10 @@ class EngineRunner(Runner[M], Sender[M], LeaseScope[M, Engine[M]]):
 
     @operation
     async def resolve(self, service: str) -> Resolved:
-        """The ready instances of a service, without those on drained or unreachable nodes. Served locally, like `paths`."""
+        """The ready instances of a service, without those on drained or unreachable nodes. Served locally, like `paths`.
+
+        `TAG.NAME` selects the instances with that tag.
+        """
         resolved = await self._mode.wait(self._native_runner.resolve(text("service", service)))
         return Resolved([Instance(**fields) for fields in resolved["instances"]], resolved["age"])
 
@@ -303,6 +312,10 @@ class _RunState:
     graph: SharedGraph
     mailboxes: dict[int, Mailbox[Any]] = field(default_factory=dict)
     """The mailbox of the latest presence that had a message, by its lease."""
+
+
+def _service_fields(name: str, port: int, tags: Iterable[str], *, ready: bool) -> dict[str, object]:
+    return {"name": text("name", name), "port": port, "tags": as_list("tags", tags), "ready": flag("ready", ready)}
 
 
 def _path(name: str, path: str | os.PathLike[str] | None) -> str | None:

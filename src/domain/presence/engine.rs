@@ -20,7 +20,7 @@ use meshstore_store::codec;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Join, Joiner, Reporter,
+    Join, Joiner, Reporter, convergence,
     degradation::STALL,
     last_presence::{LastPresence, Process},
     links,
@@ -46,7 +46,7 @@ pub(super) struct StoredEngine {
     pub(super) mesh_id: String,
     pub(super) has_handler: bool,
     pub(super) assumes_links: bool,
-    /// In order of their names.
+    /// In order of their names, and then of their ports.
     pub(super) services: Vec<StoredService>,
     /// The caller that has advertised the services; `None` without authentication, and below the feature level 27.
     #[serde(skip)]
@@ -129,7 +129,7 @@ impl StoredEngine {
         service::check(services)?;
         let convert = |Service { name, port, tags, ready, .. }| StoredService { name, port, tags, ready };
         self.services = services.iter().cloned().map(convert).collect();
-        self.services.sort_by(|a, b| a.name.cmp(&b.name));
+        self.services.sort_by(|a, b| (&a.name, a.port).cmp(&(&b.name, b.port)));
         self.advertiser = advertiser.filter(|_| !services.is_empty()).cloned();
         self.problems.retain(|name, problem| {
             *problem != Problem::Denied && services.iter().any(|service| service.name == *name)
@@ -166,6 +166,8 @@ pub struct Start {
     pub has_handler: bool,
     /// Whether the links to all neighbours are up unless it reports otherwise.
     pub assumes_links: bool,
+    /// Whether it already has a copy of the graph, which may be outdated.
+    pub keeps_graph: bool,
     /// Its link reports.
     pub links: Links,
     /// Its services.
@@ -204,6 +206,9 @@ impl Start {
         let reports = self.reports(view, node)?;
         if !reports.is_empty() {
             records.push(links::put(view, node, reports)?);
+        }
+        if self.keeps_graph {
+            records.push(convergence::put_graph_revision(&node.id, 0));
         }
         let mut write = super::replace(view, &stored, &self.join, Joiner { principal, lease_id, process, records })?;
         write.guards.push(LastPresence::guard(last.as_ref(), &node.id));
@@ -317,6 +322,11 @@ impl EngineChanges {
 pub fn has_handler(view: &View, address: &str) -> Result<bool> {
     let Some(node) = read::node_at(view, address)? else { return Ok(false) };
     Ok(StoredEngine::read(view, &node.value.id)?.is_some_and(|engine| engine.has_handler))
+}
+
+/// Whether a running engine, or a process without a handler, keeps this node present.
+pub(super) fn is_running(view: &View, node_id: &str) -> Result<bool> {
+    Ok(view.record(&SCOPE.key(node_id.as_bytes()))?.is_some())
 }
 
 /// A reference that causes a record to be deleted when the node's engine ends.

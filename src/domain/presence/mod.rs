@@ -14,6 +14,7 @@
 //! Only a join writes a presence, so its `mod_revision` is the *fencing token*. A process that replaces another overwrites the
 //! record, since a transaction cannot delete a key and create it again.
 
+pub mod convergence;
 mod damping;
 pub mod degradation;
 pub mod engine;

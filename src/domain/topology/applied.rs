@@ -25,10 +25,13 @@ use super::{
 };
 use crate::{Write, check::check_name};
 
+/// The reports of the nodes, by their ids.
+pub(crate) const SCOPE: ScopeId = ScopeId::new(keyspace::APPLIED_REVISIONS, keyspace::NO_SCOPE);
+
 /// What a node has reported. Frozen (kind `AppliedRevision`, version 1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct AppliedRevision {
-    revision: u64,
+pub(crate) struct AppliedRevision {
+    pub(crate) revision: u64,
 }
 
 /// What a node has reported if it could not apply a revision. Frozen (kind `ApplyFailure`, version 1).
@@ -54,7 +57,7 @@ pub struct Report {
 }
 
 fn key(node_id: &str) -> Key {
-    ScopeId::new(keyspace::APPLIED_REVISIONS, keyspace::NO_SCOPE).key(node_id.as_bytes())
+    SCOPE.key(node_id.as_bytes())
 }
 
 /// Stores the revision that a node has applied. Errors: `InvalidArgument`; `NotFound`.

@@ -8,7 +8,7 @@ use meshstore_api::{
     model::{
         Key, Record, ScopeId, keyspace,
         mesh::{Page, PageRequest},
-        topology::{Cause, Change, Edit, HistoryEntry, Item, Note},
+        topology::{Cause, Change, Edit, HistoryEntry, Item, ItemKind, Note},
         transaction::{Operation, Put},
     },
 };
@@ -267,28 +267,40 @@ pub(super) fn resolution(view: &View, revision: u64) -> Result<Option<Resolution
 /// The revision of the last change that concerns a mesh: the mesh itself, its nodes, their routes, or a region of its nodes.
 /// Errors: `InvalidArgument`; `NotFound`.
 pub fn last_change_of(view: &View, mesh_id: &str) -> Result<u64> {
+    let listed =
+        last_change_among(view, mesh_id, &[ItemKind::Mesh, ItemKind::Region, ItemKind::Node, ItemKind::Route])?;
+    Ok(listed.max(erasure_state::read_revision(view, &erasure_state::last_change_key(mesh_id))?))
+}
+
+/// Like [`last_change_of`], but only of what the graph of the mesh shows: its nodes and routes. Changes that an erasure has
+/// removed from the history do not count, since their kind is unknown.
+pub(crate) fn last_graph_change_of(view: &View, mesh_id: &str) -> Result<u64> {
+    last_change_among(view, mesh_id, &[ItemKind::Node, ItemKind::Route])
+}
+
+fn last_change_among(view: &View, mesh_id: &str, kinds: &[ItemKind]) -> Result<u64> {
     let draft = Draft::open_anyway(view)?;
     let nodes = draft.nodes_of(&draft.mesh(mesh_id)?.id)?;
     // Routes of deleted nodes need no attention: the deletion of the node is a later change of this mesh.
     let concerns = |item: &Item| match item {
+        _ if !kinds.contains(&item.kind()) => false,
         Item::Mesh(mesh) => mesh.id == mesh_id,
         Item::Node(node) => node.mesh_id == mesh_id,
         Item::Route(route) => nodes.iter().any(|node| node.id == route.source_node_id),
         Item::Region(region) => nodes.iter().any(|node| node.region_id.as_ref() == Some(&region.id)),
     };
-    let erased = erasure_state::read_revision(view, &erasure_state::last_change_key(mesh_id))?;
     let mut end = None;
     loop {
         let records = view.records_back(SCOPE, &[], end.as_deref(), READ_BATCH)?;
         for (key, record) in &records {
             let HistoryEntry { revision, change, .. } = entry(view, key, record)?;
             if change.edits.iter().any(|edit| edit.before.iter().chain(&edit.after).any(concerns)) {
-                return Ok(revision.max(erased));
+                return Ok(revision);
             }
         }
         match records.last() {
             Some((oldest, _)) if records.len() == READ_BATCH => end = Some(oldest.user_bytes()),
-            _ => return Ok(erased),
+            _ => return Ok(0),
         }
     }
 }

@@ -128,6 +128,7 @@ addressed! {
 addressed! {
     |request| [Name::Node(&mut request.node)];
     JoinPresenceRequest StartEngineRequest AdvertiseRequest ReportLinksRequest ReportRevisionRequest ShowPresenceRequest
+    ReportGraphRevisionRequest
 }
 addressed!(|request| [Name::Node(&mut request.mailbox)]; RouteMailRequest);
 addressed!(|request| [Name::Node(&mut request.from)]; RequestReplyRequest PathsRequest);

@@ -10,6 +10,7 @@ use meshstore_api::{
     model::{
         Key, OperationResult, Outcome,
         document::Permission,
+        features,
         lease::Fence,
         policy::{Resource, Rule, Surface},
         presence::fence,
@@ -26,7 +27,7 @@ use meshstore_domain::{
     Write, lease,
     policy::Holder,
     presence::{
-        self, Join, Reporter,
+        self, Join, Reporter, convergence,
         degradation::Consumers,
         engine::{self, EngineChanges, Start},
         graph,
@@ -161,6 +162,7 @@ impl handlers::Presence for Presence {
             node_id: request.node_id,
             has_handler: request.has_handler,
             assumes_links: request.assume_links,
+            keeps_graph: request.keeps_graph && self.node.has_level(features::GRAPH_REVISIONS)?,
             links: links(request.links)?,
             services: list::try_convert("services", request.services)?,
             advertiser: self.advertiser(&call),
@@ -210,6 +212,20 @@ impl handlers::Presence for Presence {
         let reporter = Reporter { node, token };
         let report = |view: &View| presence::report_revision(view, &reporter, revision, failure.as_deref());
         call.change(&self.node, attempt, report).await
+    }
+
+    async fn report_graph_revision(
+        self: Arc<Self>,
+        request: Request<v1::ReportGraphRevisionRequest>,
+    ) -> RpcResult<v1::WriteResponse> {
+        let (call, v1::ReportGraphRevisionRequest { attempt, node, token, revision }) =
+            Call::open_addressed(&self.node, request).await?;
+        // Engines report without being asked, so this must not raise the level, which would prevent a rollback.
+        if !self.node.has_level(features::GRAPH_REVISIONS)? {
+            return Err(Error::Refused("the cluster's upgrade is not finished".into()).into());
+        }
+        let reporter = Reporter { node, token };
+        call.change(&self.node, attempt, |view| convergence::report_graph_revision(view, &reporter, revision)).await
     }
 
     async fn show(self: Arc<Self>, request: Request<v1::ShowPresenceRequest>) -> RpcResult<v1::ShowPresenceResponse> {

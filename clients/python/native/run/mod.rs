@@ -286,6 +286,13 @@ impl Runner {
         service.and_then(|service| engine.advertise(service)).map_err(errors::to_exception)
     }
 
+    /// Adds a `ServiceInfo` to the instances with its name.
+    fn add_instance(&self, service: &Bound<'_, PyAny>) -> PyResult<()> {
+        let engine = self.engine()?;
+        let service = Service::try_from(convert::<v1::ServiceInfo>("ServiceInfo", service)?);
+        service.and_then(|service| engine.add_instance(service)).map_err(errors::to_exception)
+    }
+
     fn withdraw(&self, service: &str) -> PyResult<()> {
         self.engine().map(|engine| engine.withdraw(service))
     }

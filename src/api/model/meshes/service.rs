@@ -15,7 +15,7 @@ pub const PREFIX: &str = "services/";
 /// The length of a mesh's id.
 const MESH_ID_BYTES: usize = 31;
 
-/// A service that a node offers for as long as it is present.
+/// An instance of a service, which a node offers for as long as it is present. Its instances of one service differ in their ports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Service {
@@ -131,7 +131,7 @@ pub struct NodeServices {
     pub node_id: String,
     /// The token of the node's presence. The services are removed when that presence ends.
     pub token: u64,
-    /// The services, sorted by name.
+    /// The instances, sorted by name and then by port.
     pub services: Vec<Service>,
 }
 
@@ -167,10 +167,10 @@ pub fn check(services: &[Service]) -> Result<()> {
         let rule = format!("a node can have at most {}", limits::NODE_SERVICES);
         return Err(Error::invalid("services", services.len().to_string(), rule));
     }
-    for Service { name, tags, .. } in services {
+    for Service { name, port, tags, .. } in services {
         check_name(name)?;
-        if services.iter().filter(|other| other.name == *name).count() > 1 {
-            return Err(Error::invalid("service", name, "must not be given twice"));
+        if services.iter().filter(|other| other.name == *name && other.port == *port).count() > 1 {
+            return Err(Error::invalid("service", name, format!("must not be given twice with the port {port}")));
         }
         if tags.len() > limits::SERVICE_TAGS {
             let rule = format!("a service can have at most {}", limits::SERVICE_TAGS);

@@ -33,6 +33,8 @@ pub const LASTING_ADDRESSES: u32 = 27;
 pub const DETAILED_QUEUE_ENTRIES: u32 = 27;
 /// Outboxes have cursors, in a keyspace that the previous release does not know.
 pub const OUTBOX_CURSORS: u32 = 27;
+/// A running engine's copy of the graph has a record of its revision.
+pub const GRAPH_REVISIONS: u32 = 27;
 /// The highest level that this binary supports.
 pub const LEVEL: u32 = CHAIN_OF_READS;
 

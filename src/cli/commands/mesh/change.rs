@@ -4,10 +4,14 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use meshstore_api::limits;
-use meshstore_client::topology::{Changed, JoinPolicy, MeshChange, NodeChange, Topology};
+use meshstore_client::topology::{Changed, Item, JoinPolicy, Mesh, MeshChange, Node, NodeChange, Topology};
 use serde_json::json;
 
-use super::{Attribution, address, file, item, names, policy, port, print_plan, read_join_key, render, writer};
+use super::{
+    Attribution, address,
+    cut_off::{self, CutOff, Guard, removal},
+    file, item, names, policy, port, print_plan, read_join_key, render, writer,
+};
 use crate::{
     failure::Failure,
     input::{self, options::duration},
@@ -97,6 +101,8 @@ pub(crate) enum Change {
         /// Name of the node
         node: String,
         #[command(flatten)]
+        guard: Guard,
+        #[command(flatten)]
         attribution: Attribution,
     },
     /// Remove a node that others want to remove, as `leave` does; needs --reason
@@ -107,6 +113,8 @@ pub(crate) enum Change {
         /// Name of the node
         node: String,
         #[command(flatten)]
+        guard: Guard,
+        #[command(flatten)]
         attribution: Attribution,
     },
     /// Delete a mesh with its nodes and their routes
@@ -114,6 +122,8 @@ pub(crate) enum Change {
     Delete {
         /// Name of the mesh
         mesh: String,
+        #[command(flatten)]
+        guard: Guard,
         #[command(flatten)]
         attribution: Attribution,
     },
@@ -137,9 +147,8 @@ pub(crate) enum Change {
     Apply {
         /// File that describes the mesh; - is standard input
         file: String,
-        /// Only show what would change
-        #[arg(long)]
-        dry_run: bool,
+        #[command(flatten)]
+        guard: Guard,
         /// Roll the change back unless it is confirmed within this time, 1s to 24h. Until then other changes of
         /// the mesh are refused
         #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "dry_run")]
@@ -186,10 +195,9 @@ pub(crate) enum Change {
     },
 }
 
-/// Looks up the ids of a mesh and of one of its nodes by name.
-async fn ids(topology: &Topology, mesh: &str, node: &str) -> Result<(String, String), Failure> {
-    let mesh_id = topology.mesh_by_name(mesh).await?.value.id;
-    Ok((mesh_id, address::node_in(topology, mesh, node).await?.id))
+/// Looks up a mesh and one of its nodes by name.
+async fn member(topology: &Topology, mesh: &str, node: &str) -> Result<(Mesh, Node), Failure> {
+    Ok((topology.mesh_by_name(mesh).await?.value, address::node_in(topology, mesh, node).await?))
 }
 
 /// A node that a command has added.
@@ -254,20 +262,29 @@ impl Change {
                 let text = format!("node {node} of mesh {mesh} has ID {node_id}");
                 AddedNode { mesh, mesh_id, name: node, id: node_id }.print(session, &topology, text).await
             }
-            Self::Leave { mesh, node, attribution } => {
+            Self::Leave { mesh, node, guard, attribution } => {
                 let topology = writer(session, attribution)?;
-                let (mesh_id, node_id) = ids(&topology, &mesh, &node).await?;
-                session.out.written(topology.leave_mesh(&mesh_id, &node_id).await?)
+                let (mesh, node) = member(&topology, &mesh, &node).await?;
+                if !guard.admits(session, &mesh.name, removal(Item::Node(node.clone()))).await? {
+                    return Ok(());
+                }
+                session.out.written(topology.leave_mesh(&mesh.id, &node.id).await?)
             }
-            Self::Evict { mesh, node, attribution } => {
+            Self::Evict { mesh, node, guard, attribution } => {
                 let topology = writer(session, attribution)?;
-                let (mesh_id, node_id) = ids(&topology, &mesh, &node).await?;
-                session.out.written(topology.evict_node(&mesh_id, &node_id).await?)
+                let (mesh, node) = member(&topology, &mesh, &node).await?;
+                if !guard.admits(session, &mesh.name, removal(Item::Node(node.clone()))).await? {
+                    return Ok(());
+                }
+                session.out.written(topology.evict_node(&mesh.id, &node.id).await?)
             }
-            Self::Delete { mesh, attribution } => {
+            Self::Delete { mesh, guard, attribution } => {
                 let topology = writer(session, attribution)?;
-                let mesh_id = topology.mesh_by_name(&mesh).await?.value.id;
-                session.out.written(topology.delete_mesh(&mesh_id).await?)
+                let mesh = topology.mesh_by_name(&mesh).await?.value;
+                if !guard.admits(session, &mesh.name, removal(Item::Mesh(mesh.clone()))).await? {
+                    return Ok(());
+                }
+                session.out.written(topology.delete_mesh(&mesh.id).await?)
             }
             Self::Report { node, revision, failed: Some(reason) } => {
                 session.out.written(session.writer()?.topology().report_failure(&node, revision, &reason).await?)
@@ -277,8 +294,8 @@ impl Change {
                 let node_id = topology.node_by_name(&node).await?.value.id;
                 session.out.written(topology.report_applied(&node_id, revision).await?)
             }
-            Self::Apply { file, dry_run, confirm_within, attribution } => {
-                apply(session, file, dry_run, confirm_within, attribution).await
+            Self::Apply { file, guard, confirm_within, attribution } => {
+                apply(session, file, guard, confirm_within, attribution).await
             }
             Self::Confirm { revision, despite_failures: false, attribution } => {
                 session.out.written(writer(session, attribution)?.confirm(revision).await?)
@@ -295,11 +312,22 @@ impl Change {
                 let topology = writer(session, attribution)?;
                 let changed = match (mesh, dry_run) {
                     (None, true) => {
-                        return print_plan(session, &topology, &topology.plan_rollback(revision).await?).await;
+                        return print_plan(
+                            session,
+                            &topology,
+                            &topology.plan_rollback(revision).await?,
+                            CutOff::default(),
+                        )
+                        .await;
                     }
                     (Some(mesh), true) => {
-                        return print_plan(session, &topology, &topology.plan_mesh_rollback(&mesh, revision).await?)
-                            .await;
+                        return print_plan(
+                            session,
+                            &topology,
+                            &topology.plan_mesh_rollback(&mesh, revision).await?,
+                            CutOff::default(),
+                        )
+                        .await;
                     }
                     (None, false) => topology.rollback(revision).await?,
                     (Some(mesh), false) => topology.rollback_mesh(&mesh, revision).await?,
@@ -315,7 +343,7 @@ impl Change {
 async fn apply(
     session: &Session,
     file: String,
-    dry_run: bool,
+    guard: Guard,
     confirm_within: Option<Duration>,
     attribution: Attribution,
 ) -> Result<(), Failure> {
@@ -324,8 +352,14 @@ async fn apply(
         file::read(&text).map_err(|failure| failure.in_file(&file))?;
     let topology = writer(session, attribution)?.keeping(omitted_lists);
     let mesh = spec.mesh.clone();
+    let plan = topology.plan(spec.clone(), join_key.clone());
+    if guard.dry_run {
+        let edits = plan.await?;
+        let cut_off = cut_off::forecast(session, &mesh, async { Ok(edits.clone()) }).await?;
+        return print_plan(session, &topology, &edits, cut_off).await;
+    }
+    guard.check(session, cut_off::forecast(session, &mesh, plan).await)?;
     let (changed, message) = match confirm_within {
-        _ if dry_run => return print_plan(session, &topology, &topology.plan(spec, join_key).await?).await,
         None => {
             let changed = topology.apply(spec, join_key).await?;
             let message = format!("applied at revision {}", changed.revision);

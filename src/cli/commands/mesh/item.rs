@@ -3,11 +3,15 @@
 use clap::{Args, Subcommand};
 use meshstore_api::{Error, Result, model::kind};
 use meshstore_client::topology::{
-    JoinPolicy, MeshChange, Node, NodeChange, RegionChange, RouteChange, Status, Topology,
+    self, JoinPolicy, MeshChange, Node, NodeChange, RegionChange, RouteChange, Status, Topology,
 };
 use serde_json::json;
 
-use super::{Attribution, address, policy, port, render, status, writer};
+use super::{
+    Attribution, address,
+    cut_off::{Guard, removal},
+    policy, port, render, status, writer,
+};
 use crate::{failure::Failure, output::List, session::Session};
 
 /// The options for a changed node.
@@ -192,6 +196,8 @@ pub(crate) enum Routes {
         /// Name of the node where the route ends
         target: String,
         #[command(flatten)]
+        guard: Guard,
+        #[command(flatten)]
         attribution: Attribution,
     },
 }
@@ -339,9 +345,17 @@ impl Routes {
                 let (mesh, from, to) = ends(&topology, &source, &target).await?;
                 session.out.written(topology.modify_route(&mesh, &from, &to, fields.into()).await?)
             }
-            Self::Delete { source, target, attribution } => {
+            Self::Delete { source, target, guard, attribution } => {
                 let topology = writer(session, attribution)?;
                 let (mesh, from, to) = ends(&topology, &source, &target).await?;
+                let routes = topology.routes_for_node(&from).await?;
+                let route = routes.into_iter().map(|route| route.value).find(|route| route.target_node_id == to);
+                let route = route
+                    .ok_or_else(|| Error::NotFound { kind: kind::MESH_ROUTE, name: format!("{source} -> {target}") })?;
+                let mesh_name = topology.mesh(&mesh).await?.value.name;
+                if !guard.admits(session, &mesh_name, removal(topology::Item::Route(route))).await? {
+                    return Ok(());
+                }
                 session.out.written(topology.delete_route(&mesh, &from, &to).await?)
             }
         }

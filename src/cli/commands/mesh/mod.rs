@@ -2,6 +2,7 @@
 
 mod address;
 mod change;
+mod cut_off;
 mod file;
 mod health;
 mod inspect;
@@ -15,6 +16,7 @@ use clap::{Args, Subcommand};
 use meshstore_client::topology::{Edit, JoinPolicy, Status, Topology};
 use serde_json::json;
 
+use self::cut_off::CutOff;
 use crate::{failure::Failure, input, session::Session};
 
 /// Author and reason of a change.
@@ -83,10 +85,14 @@ async fn names(topology: &Topology, edits: &[Edit]) -> render::Names {
     names
 }
 
-async fn print_plan(session: &Session, topology: &Topology, edits: &[Edit]) -> Result<(), Failure> {
-    let json = json!({ "edits": edits.iter().map(render::edit_json).collect::<Vec<_>>() });
-    let names = names(topology, edits).await;
-    session.out.print(&json, || render::edits_text(edits, &names))
+async fn print_plan(session: &Session, topology: &Topology, edits: &[Edit], cut_off: CutOff) -> Result<(), Failure> {
+    let mut json = json!({ "edits": edits.iter().map(render::edit_json).collect::<Vec<_>>() });
+    let mut text = render::edits_text(edits, &names(topology, edits).await);
+    if let Some((warning, fields)) = cut_off.warning().zip(json.as_object_mut()) {
+        fields.insert("cut_off".into(), cut_off.json());
+        text = format!("{text}\n{warning}");
+    }
+    session.out.print(&json, || text)
 }
 
 impl Command {

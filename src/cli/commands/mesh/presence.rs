@@ -5,11 +5,11 @@ use std::time::Duration;
 use clap::{Subcommand, ValueEnum};
 use meshstore_client::{
     presence::{ApplyFailure, DRAINED, GraphItem, Link, Links, PresenceInfo},
-    topology::{NodeChange, Status},
+    topology::{Edit, Item, Node, NodeChange, Status},
 };
 use serde_json::{Value, json};
 
-use super::{Attribution, health, render, status, up::UpArgs, writer};
+use super::{Attribution, cut_off::Guard, health, render, status, up::UpArgs, writer};
 use crate::{failure::Failure, output, session::Session};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -24,7 +24,7 @@ pub(crate) enum LinkState {
 pub(crate) enum Presence {
     /// Keep a node present until interrupted, as a mesh engine does; exits with 5 if it is replaced or removed
     #[command(
-        after_help = "Prints a line once the node is present. A process that is present under the same name is replaced. Writes with the printed --fence are refused once this presence has ended.\n\nExamples:\n  meshstore mesh up geant de1.de --all-links &\n  meshstore mesh up geant de1.de --all-links --advertise billing:8443,v2 &"
+        after_help = "Prints a line once the node is present. A process that is present under the same name is replaced. Writes with the printed --fence are refused once this presence has ended.\n\nExamples:\n  meshstore mesh up geant de1.de --all-links &\n  meshstore mesh up geant de1.de --all-links --advertise billing:8443,v2 \\\n    --check billing=http://127.0.0.1:8443/health &"
     )]
     Up(UpArgs),
     /// Report whether the link from a present node to another works
@@ -57,6 +57,8 @@ pub(crate) enum Presence {
     Drain {
         /// Name of the node, or MESH/NAME
         node: String,
+        #[command(flatten)]
+        guard: Guard,
         #[command(flatten)]
         attribution: Attribution,
     },
@@ -93,9 +95,15 @@ impl Presence {
                 session.out.print(&json!({ "revision": revision }), || format!("reported at revision {revision}"))
             }
             Self::Status { mesh } => health::show(session, &mesh).await,
-            Self::Drain { node, attribution } => {
+            Self::Drain { node, guard, attribution } => {
                 let topology = writer(session, attribution)?;
                 let node = topology.node_by_name(&node).await?.value;
+                let mesh = topology.mesh(&node.mesh_id).await?.value.name;
+                let drained = Node { status: DRAINED, ..node.clone() };
+                let edit = Edit { before: Some(Item::Node(node.clone())), after: Some(Item::Node(drained)) };
+                if !guard.admits(session, &mesh, edit).await? {
+                    return Ok(());
+                }
                 let change = NodeChange { status: Some(DRAINED), ..NodeChange::default() };
                 session.out.written(topology.modify_node(&node.mesh_id, &node.id, change).await?)
             }

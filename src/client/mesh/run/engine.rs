@@ -22,6 +22,7 @@ use super::{
     control::{Activity, Control},
     declarations::{self, Declared, WrittenVersions},
     dispatch::{Dispatcher, FINAL_CALL_TIMEOUT},
+    graph_revision,
     job::{AsyncHandler, Handler},
     membership::{Joined, Membership},
     outbox::{self, Outbox},
@@ -177,18 +178,21 @@ impl EngineRunner {
         control.unless_ending(ready).await
     }
 
-    /// Advertises a service, or replaces the one with its name.
+    /// Advertises an instance of a service, in place of all of this node's instances with its name.
     ///
-    /// Errors: `InvalidArgument`, also if there would be more than 32 services.
+    /// Errors: `InvalidArgument`, also if the node would have more than 32 instances.
     pub fn advertise(&self, service: Service) -> Result<()> {
-        self.0.declare(|declared| {
-            let others = declared.services.iter().filter(|other| other.name != service.name);
-            let services: Vec<Service> = others.chain([&service]).cloned().collect();
-            service::check(&services).map(|()| declared.services = services)
-        })
+        self.0.declare_instance(&service, |other| other.name == service.name)
     }
 
-    /// Stops advertising a service.
+    /// Advertises a further instance of a service, or replaces the one with its name and port.
+    ///
+    /// Errors: as for [`advertise`](Self::advertise).
+    pub fn add_instance(&self, service: Service) -> Result<()> {
+        self.0.declare_instance(&service, |other| other.name == service.name && other.port == service.port)
+    }
+
+    /// Stops advertising all instances of a service.
     pub fn withdraw(&self, service: &str) {
         self.0.declare(|declared| declared.services.retain(|other| other.name != service));
     }
@@ -330,11 +334,11 @@ impl EngineRunner {
     }
 
     /// The ready instances of a service, without those on drained or unreachable nodes. They come from the same copy as the paths.
+    /// `TAG.NAME` selects the instances with that tag.
     ///
     /// Errors: `InvalidArgument`; as for [`paths`](Self::paths).
     pub async fn resolve(&self, service: &str) -> Result<Resolved> {
-        service::check_name(service)?;
-        self.0.replica.resolve(&self.0.control, service).await
+        self.0.replica.resolve(&self.0.control, service::Selector::parse(service)?).await
     }
 
     /// How long ago the store last confirmed the paths and services; `None` before there are any.
@@ -356,6 +360,14 @@ impl Shared {
     /// For addressing mail from the engine's name, which the outbox replaces with its address.
     fn unjoined_mailbox(&self) -> Mailbox {
         self.control.client.mailbox(&self.name)
+    }
+
+    fn declare_instance(&self, service: &Service, replaces: impl Fn(&Service) -> bool) -> Result<()> {
+        self.declare(|declared| {
+            let others = declared.services.iter().filter(|other| !replaces(other));
+            let services: Vec<Service> = others.chain([service]).cloned().collect();
+            service::check(&services).map(|()| declared.services = services)
+        })
     }
 
     async fn next_presence(&self) -> Joined {
@@ -445,7 +457,8 @@ impl Shared {
         let mut seen_revision = self.revision_on_disk();
         while !self.control.is_ending() {
             let declared = self.declared.borrow().clone();
-            let Some(joined) = membership.join(previous.as_ref(), &declared).await else { continue };
+            let keeps_graph = self.replica.age().is_some();
+            let Some(joined) = membership.join(previous.as_ref(), &declared, keeps_graph).await else { continue };
             self.record_join(&joined, seen_revision).await;
             seen_revision = joined.fence.token;
             if previous.is_some() {
@@ -476,6 +489,7 @@ impl Shared {
                 () = membership.renew(&joined) => {}
                 () = write => {}
                 _ = consume => {}
+                never = graph_revision::report(&self.control, &joined, self.replica.applied()) => match never {},
             }
             self.joined.send_replace(None);
             self.written.send_replace(WrittenVersions::default());

@@ -72,9 +72,15 @@ impl<'a> Membership<'a> {
     }
 
     /// Tries once to join. On failure, returns `None` after ending the run or pausing, depending on the error.
-    pub(super) async fn join(&self, previous: Option<&Joined>, declared: &Declared) -> Option<Joined> {
+    pub(super) async fn join(
+        &self,
+        previous: Option<&Joined>,
+        declared: &Declared,
+        keeps_graph: bool,
+    ) -> Option<Joined> {
         let control = self.control;
-        match control.monitor(Activity::Membership, Duration::ZERO, self.try_join(previous, declared)).await {
+        let join = self.try_join(previous, declared, keeps_graph);
+        match control.monitor(Activity::Membership, Duration::ZERO, join).await {
             Ok(joined) => return Some(joined),
             Err(Error::Fenced { .. }) => control.end(Ok(StopReason::Replaced)),
             Err(Error::NotFound { .. }) if previous.is_some() => control.end(Ok(StopReason::Evicted)),
@@ -83,7 +89,7 @@ impl<'a> Membership<'a> {
         None
     }
 
-    async fn try_join(&self, previous: Option<&Joined>, declared: &Declared) -> Result<Joined> {
+    async fn try_join(&self, previous: Option<&Joined>, declared: &Declared, keeps_graph: bool) -> Result<Joined> {
         let EngineBuilder { presence, claim_time } = self.builder;
         let client = &self.control.client;
         let start = |node| async move {
@@ -95,6 +101,7 @@ impl<'a> Membership<'a> {
                 node_id: previous.map(|previous| previous.node_id.clone()).unwrap_or_default(),
                 links: link_reports(declared.links.clone()),
                 services: list::convert(declared.services.clone()),
+                keeps_graph,
                 ..self.template.clone()
             };
             client.execute(request).await

@@ -11,14 +11,16 @@
 //! | `declarations` | writes the links, services, state and subscriptions that the program has set |
 //! | `replica` | follows the graph and the services, and keeps the `cache` file |
 //! | `outbox` | sends the mail that waits on the engine's disk |
+//! | `graph_revision` | reports how current that copy of the graph is |
 //!
-//! The last four run only for engines.
+//! The last five run only for engines.
 
 mod cache;
 mod control;
 mod declarations;
 mod dispatch;
 mod engine;
+mod graph_revision;
 mod job;
 mod mailbox;
 mod membership;

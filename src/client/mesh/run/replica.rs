@@ -18,7 +18,7 @@ use meshstore_api::{
     model::{
         millis,
         presence::{DRAINED, Graph, PRESENCE_KEY_PREFIX},
-        service::NodeServices,
+        service::{NodeServices, Selector, Service},
         watch::Change,
     },
     proto::{convert::expected, v1},
@@ -32,7 +32,7 @@ use tokio::{
 use super::{
     cache::{CacheFile, Saved},
     control::{Control, is_transient},
-    wall_time,
+    graph_revision, wall_time,
 };
 use crate::{
     Client, Event, Paths, ReadMode,
@@ -67,7 +67,7 @@ pub struct Instance {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Resolved {
-    /// The nearest come first, and those with equal cost in order of their nodes' names.
+    /// The nearest come first, and those with equal cost in order of their nodes' names, and then of their ports.
     pub instances: Vec<Instance>,
     /// How long ago the store last confirmed them: up to about 5 seconds while the engine is connected.
     pub age: Duration,
@@ -124,6 +124,8 @@ pub(super) struct Replica {
     latest: watch::Sender<Option<Result<ServiceListing>>>,
     feed: GraphFeed,
     paths: Paths,
+    /// The revision of the graph of `paths` when it was read, or last had a change that needs a report; 0 if it is from the file.
+    applied: watch::Sender<u64>,
     requested: Notify,
     /// Locked while the cache file is written.
     saving: Arc<Mutex<LastSave>>,
@@ -138,6 +140,7 @@ impl Replica {
             latest: watch::Sender::new(None),
             feed,
             paths,
+            applied: watch::Sender::new(0),
             requested: Notify::new(),
             saving: Arc::default(),
         };
@@ -174,6 +177,10 @@ impl Replica {
         self.listed().as_ref().map(ServiceListing::age)
     }
 
+    pub(super) fn applied(&self) -> watch::Receiver<u64> {
+        self.applied.subscribe()
+    }
+
     /// Waits for the first graph, and reads the latest services.
     async fn read<T>(&self, control: &Control, read: impl Fn(&ServiceListing) -> T) -> Result<T> {
         self.requested.notify_one();
@@ -198,24 +205,30 @@ impl Replica {
         expected("paths", self.read(control, |_| self.paths.share()).await?)
     }
 
-    pub(super) async fn resolve(&self, control: &Control, name: &str) -> Result<Resolved> {
-        self.read(control, |listed| Resolved { instances: self.instances(&listed.services, name), age: listed.age() })
-            .await
+    pub(super) async fn resolve(&self, control: &Control, selector: Selector<'_>) -> Result<Resolved> {
+        self.read(control, |listed| Resolved {
+            instances: self.instances(&listed.services, selector),
+            age: listed.age(),
+        })
+        .await
     }
 
-    fn instances(&self, services: &ServicesByNode, name: &str) -> Vec<Instance> {
+    fn instances(&self, services: &ServicesByNode, selector: Selector<'_>) -> Vec<Instance> {
         let graph = self.paths.graph();
         let tree = self.paths.tree();
-        let instance = |NodeServices { node_id, token, services }: &NodeServices| {
-            let service = services.iter().find(|service| service.ready && service.name == name)?;
+        let instance = |NodeServices { node_id, token, .. }: &NodeServices, service: &Service| {
             graph.presences.get(node_id).filter(|presence| presence.token == *token)?;
             let node = graph.nodes.get(node_id).filter(|node| node.status != DRAINED)?;
             let cost = tree.path(&node.name)?.cost;
             let host = node.ip_address.clone();
             Some(Instance { node: node.name.clone(), host, port: service.port, tags: service.tags.clone(), cost })
         };
-        let mut instances: Vec<Instance> = services.values().filter_map(instance).collect();
-        instances.sort_by(|a, b| a.cost.cmp(&b.cost).then_with(|| a.node.cmp(&b.node)));
+        let mut instances = Vec::new();
+        for node in services.values() {
+            let selected = node.services.iter().filter(|service| service.ready && selector.matches(service));
+            instances.extend(selected.filter_map(|service| instance(node, service)));
+        }
+        instances.sort_by(|a, b| (a.cost, &a.node, a.port).cmp(&(b.cost, &b.node, b.port)));
         instances
     }
 
@@ -258,6 +271,7 @@ impl Replica {
             {
                 if let Some(graph) = withheld.take() {
                     self.feed.set(Arc::new(graph));
+                    self.applied.send_replace(self.paths.revision());
                 }
                 self.latest.send_replace(Some(Ok(listed)));
             }
@@ -270,7 +284,14 @@ impl Replica {
                 Event::Changes { revision, changes, .. } if withheld.is_some() || changes.iter().any(ends_presence) => {
                     paths::advance(withheld.get_or_insert_with(copy), revision, changes);
                 }
-                Event::Changes { revision, changes, .. } => self.feed.advance(revision, changes),
+                Event::Changes { revision, changes, .. } => {
+                    let needs_report = changes.iter().any(|change| graph_revision::needs_report(change, &presence_key));
+                    self.feed.advance(revision, changes);
+                    // The revision stays if the change was that of a route in another mesh.
+                    if needs_report && self.paths.revision() == revision {
+                        self.applied.send_replace(revision);
+                    }
+                }
                 Event::Reset { .. } => {
                     withheld = Some(paths::catch_up(&mut events, withheld.unwrap_or_else(copy)).await?)
                 }

@@ -388,7 +388,7 @@ impl Topology {
             Some(revision) => revision,
             None => history::last_change_of(&view, &selector.mesh_id)?,
         };
-        let reports = topology::applied::reports(&view, selector)?;
+        let reports = presence::convergence::reports(&view, selector)?;
         let converged = reports.iter().all(|report| report.applied.revision >= revision);
         let info =
             |report: Report| v1::AppliedInfo { failure: report.failure.map(Into::into), ..report.applied.into() };

@@ -1,18 +1,19 @@
 //! `meshstore mesh up`: maintains a node's presence on behalf of a program that does not use a client library.
 
+mod instances;
+mod probe;
+
 use std::time::Duration;
 
 use clap::Args;
-use meshstore_api::{
-    Error,
-    model::{lease::Fence, service},
-};
+use meshstore_api::{Error, model::lease::Fence};
 use meshstore_client::{
     presence::{Link, Links},
-    run::{EngineOptions, EngineRunner, RunStatus, Service, StopReason},
+    run::{EngineOptions, EngineRunner, RunStatus, StopReason},
 };
 use serde_json::json;
 
+use self::instances::Instances;
 use super::address;
 use crate::{
     failure::Failure,
@@ -42,21 +43,13 @@ pub(crate) struct UpArgs {
     /// Wait out any outage of the store, and join again; the line is printed for each presence
     #[arg(long)]
     stay: bool,
-    /// Advertise a service while the node is present; implies --stay, and can be repeated
-    #[arg(long, value_name = "NAME:PORT[,TAG...]", value_parser = parse_service)]
-    advertise: Vec<Service>,
-}
-
-fn parse_service(text: &str) -> Result<Service, &'static str> {
-    let (name, rest) = text.split_once(':').ok_or("must be like billing:8443 or billing:8443,v2")?;
-    let mut parts = rest.split(',');
-    let port = parts.next().and_then(|port| port.parse().ok()).filter(|port| *port > 0);
-    Ok(parts.fold(Service::new(name).port(port.ok_or("must have a port from 1 to 65535")?), Service::tag))
+    #[command(flatten)]
+    instances: Instances,
 }
 
 impl UpArgs {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
-        if self.stay || !self.advertise.is_empty() {
+        if self.stay || !self.instances.is_empty() {
             self.stay_present(session).await
         } else {
             self.join_once(session).await
@@ -64,13 +57,12 @@ impl UpArgs {
     }
 
     async fn stay_present(&self, session: &Session) -> Result<(), Failure> {
-        service::check(&self.advertise)?;
         let mut builder = session.writer()?.engine(&self.mesh, &self.node).ttl(self.ttl);
         if let Some(state) = &self.state {
             builder = builder.state_json(input::json(state)?);
         }
         let engine = builder.runner(EngineOptions::default().assume_links(self.all_links))?;
-        self.advertise.iter().try_for_each(|service| engine.advertise(service.clone()))?;
+        self.instances.declare(&engine)?;
         let mut signals = Signals::listen()?;
         let stop_on_signal = async {
             signals.next().await;
@@ -81,6 +73,7 @@ impl UpArgs {
             biased;
             reason = engine.stay_present() => reason?,
             Err(failure) = self.print_changes(session, &engine) => return Err(failure),
+            Err(failure) = self.instances.monitor(&engine, &session.out) => return Err(failure),
             never = stop_on_signal => never,
         };
         match reason {

@@ -31,6 +31,8 @@ const (
 	CauseQuota Cause = "QUOTA"
 	// CauseMailboxFull: the receiver's mailbox is full, and refuses senders.
 	CauseMailboxFull Cause = "MAILBOX_FULL"
+	// CauseOutboxFull: the engine's outbox has reached its limit.
+	CauseOutboxFull Cause = "OUTBOX_FULL"
 )
 
 // CauseLockHeld is the cause of a context.DeadlineExceeded for a lock that somebody else held until the deadline.

@@ -43,6 +43,8 @@ type Engine struct {
 	mailbox  *Mailbox
 	ending   *ending
 	cleanups cleanups
+	// restoredAt is the first revision after the store's latest restore before the join, or 0.
+	restoredAt uint64
 
 	mu    sync.Mutex
 	graph graph
@@ -120,7 +122,7 @@ func (c *Client) newEngine(config EngineConfig, address string, joined *pb.JoinP
 	engine := &Engine{
 		client: c.WithFence(joined.Fence.GetLock(), joined.Fence.GetToken()),
 		name:   config.Node, address: address, meshID: joined.MeshId, nodeID: joined.NodeId,
-		lease: joined.Lease, token: joined.Fence.GetToken(),
+		lease: joined.Lease, token: joined.Fence.GetToken(), restoredAt: joined.RestoredAtRevision,
 		metric: config.Metric, ending: newEnding(c.life), changed: make(chan struct{}),
 	}
 	engine.client.mesh = config.Mesh
@@ -309,7 +311,7 @@ func (e *Engine) Request(ctx context.Context, to string, content []byte, timeout
 func (e *Engine) RequestService(
 	ctx context.Context, service string, content []byte, timeout time.Duration, options ...SendOption,
 ) (Reply, error) {
-	if err := checkServiceName(service); err != nil {
+	if _, err := parseServiceSelector(service); err != nil {
 		return Reply{}, err
 	}
 	return e.Request(ctx, service, content, timeout, append([]SendOption{ToService()}, options...)...)

@@ -51,7 +51,7 @@ var (
 	ErrUnavailable = errors.New("unavailable")
 	// ErrResourceExhausted: a node is overloaded, a quota is exceeded, or a resource is full.
 	ErrResourceExhausted = errors.New("resource exhausted")
-	// ErrFull is the ErrResourceExhausted that waiting does not resolve: a full mailbox, namespace, collection or disk.
+	// ErrFull is the ErrResourceExhausted that waiting does not resolve: a full mailbox, outbox, namespace, collection or disk.
 	ErrFull = errors.New("full")
 	// ErrSessionExpired: the session ended before the outcome of a write was known. Read the data to check whether the write was
 	// executed.

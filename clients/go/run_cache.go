@@ -3,6 +3,9 @@
 //
 // The path may name another file by mistake. So a file is read or replaced only if it is empty or begins like a cache. It is
 // replaced by a rename after a sync, so that a crash of the machine cannot make it unrecognisable.
+//
+// The file is written only when its content changes. The store confirms that content every few seconds, and the time of that goes
+// into a second file of 12 bytes. That is not synced: losing it only makes the graph seem older.
 
 package meshstore
 
@@ -28,17 +31,22 @@ const (
 	meshTag = 0x0a
 	nodeTag = 0x12
 	timeTag = 0x18
+	// confirmationBytes is the size of a confirmation: the checksum of the cache file, and a time.
+	confirmationBytes = crc32.Size + 8
 )
 
 var errDamagedCache = errors.New("it is damaged")
 
-// cacheFile is the file of one node of a mesh.
+// cacheFile is the file of one node of a mesh. It is not safe for concurrent reads and updates.
 type cacheFile struct {
 	path, mesh, node string
+	// held is a snapshot with the content of the file, and checksum is that of the file. held is nil if they are unknown.
+	held     *snapshot
+	checksum uint32
 }
 
 // checkReplaceable checks that the path is free for a cache.
-func (f cacheFile) checkReplaceable() error {
+func (f *cacheFile) checkReplaceable() error {
 	info, err := os.Stat(f.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -77,7 +85,7 @@ func skipName(message []byte, tag byte) []byte {
 }
 
 // read reads a file that has passed checkReplaceable. It returns nil if there is none.
-func (f cacheFile) read() (*snapshot, error) {
+func (f *cacheFile) read() (*snapshot, error) {
 	content, err := os.ReadFile(f.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -95,14 +103,60 @@ func (f cacheFile) read() (*snapshot, error) {
 	if cache.Mesh != f.mesh || cache.Node != f.node {
 		return nil, fmt.Errorf("it belongs to the node %q of the mesh %q", cache.Node, cache.Mesh)
 	}
-	listed := listing{services: servicesByNode{}, confirmed: time.UnixMilli(0).Add(fromMillis(cache.ConfirmedAtMs))}
+	f.checksum = binary.BigEndian.Uint32(content)
+	confirmedMs := cache.ConfirmedAtMs
+	if later := f.readConfirmation(); later > confirmedMs {
+		confirmedMs = later
+	}
+	listed := listing{services: servicesByNode{}, confirmed: time.UnixMilli(0).Add(fromMillis(confirmedMs))}
 	for _, node := range cache.Services {
 		listed.services[node.NodeId] = node
 	}
-	return &snapshot{graph: graphFrom(cache.Graph).freeze(cache.Graph.MeshId, f.node), listing: listed}, nil
+	f.held = &snapshot{graph: graphFrom(cache.Graph).freeze(cache.Graph.MeshId, f.node), listing: listed}
+	return f.held, nil
 }
 
-func (f cacheFile) write(latest *snapshot) error {
+func (f *cacheFile) confirmationPath() string { return f.path + ".meshstore-confirmed" }
+
+// readConfirmation returns when the content of the file was last confirmed, or 0 if that is not known.
+func (f *cacheFile) readConfirmation() uint64 {
+	confirmation, err := readHead(f.confirmationPath(), confirmationBytes)
+	if err != nil || len(confirmation) < confirmationBytes || binary.BigEndian.Uint32(confirmation) != f.checksum {
+		return 0
+	}
+	return binary.BigEndian.Uint64(confirmation[crc32.Size:])
+}
+
+// update writes the file if it has other content or is gone, and otherwise only confirms it.
+func (f *cacheFile) update(latest *snapshot) error {
+	if _, err := os.Stat(f.path); err != nil || f.held == nil || !hasSameContent(f.held, latest) {
+		return f.write(latest)
+	}
+	f.held = latest
+	confirmation := binary.BigEndian.AppendUint32(nil, f.checksum)
+	confirmation = binary.BigEndian.AppendUint64(confirmation, uint64(latest.confirmed.UnixMilli()))
+	file, err := os.OpenFile(f.confirmationPath(), os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = file.Write(confirmation)
+	return firstError(err, file.Close())
+}
+
+// hasSameContent ignores revisions and times.
+func hasSameContent(a, b *snapshot) bool {
+	if a.graph == b.graph && equalMaps(a.services, b.services) {
+		return true
+	}
+	content := func(of *snapshot) *pb.GraphCache {
+		graph := of.graph.proto()
+		graph.Header = nil
+		return &pb.GraphCache{Graph: graph, Services: sortedValues(of.services)}
+	}
+	return proto.Equal(content(a), content(b))
+}
+
+func (f *cacheFile) write(latest *snapshot) error {
 	message, err := proto.Marshal(&pb.GraphCache{
 		Mesh: f.mesh, Node: f.node, ConfirmedAtMs: uint64(latest.confirmed.UnixMilli()),
 		Graph: latest.graph.proto(), Services: sortedValues(latest.services),
@@ -110,15 +164,19 @@ func (f cacheFile) write(latest *snapshot) error {
 	if err != nil {
 		return err
 	}
-	checksum := binary.BigEndian.AppendUint32(nil, crc32.Checksum(message, castagnoli))
+	checksum := crc32.Checksum(message, castagnoli)
 	if err := f.checkReplaceable(); err != nil {
 		return err
 	}
 	temporary := f.path + ".meshstore-tmp"
-	if err := writeSynced(temporary, append(checksum, message...)); err != nil {
+	if err := writeSynced(temporary, append(binary.BigEndian.AppendUint32(nil, checksum), message...)); err != nil {
 		return err
 	}
-	return os.Rename(temporary, f.path)
+	if err := os.Rename(temporary, f.path); err != nil {
+		return err
+	}
+	f.held, f.checksum = latest, checksum
+	return nil
 }
 
 func writeSynced(path string, content []byte) error {

@@ -7,6 +7,8 @@
 //	run_membership.go    joins, renews, and joins again
 //	run_declarations.go  writes the links, services, state and subscriptions that the program has set
 //	run_replica.go       follows the graph and the services, and keeps the cache file
+//	run_convergence.go   reports which revision of the topology that graph has
+//	run_outbox.go        sends the mail of the outbox
 
 package meshstore
 
@@ -178,6 +180,17 @@ func (c *control) abort(err error) {
 }
 
 func (c *control) isEnding() bool { return c.ending.life.Err() != nil }
+
+// timeToFlush returns how long an engine may still send from its outbox. Only one that the program has stopped, and that reaches the
+// store, gets any time.
+func (c *control) timeToFlush() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if isCutOff, _ := c.isCutOff.get(); c.reason == Stopped && !isCutOff {
+		return c.options.ShutdownTimeout
+	}
+	return 0
+}
 
 func (c *control) currentStatus() RunStatus {
 	status, changed := c.status.get()

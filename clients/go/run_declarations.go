@@ -22,32 +22,54 @@ const (
 // declarations are shared between goroutines, so a change replaces a map instead of writing to it.
 type declarations struct {
 	// version begins at 1, and grows with each declaration.
-	version  uint64
-	links    map[string]*pb.LinkReport
+	version uint64
+	links   map[string]*pb.LinkReport
+	// services holds the instances by instanceKey.
 	services map[string]*pb.ServiceInfo
 	// stateJSON is "" if there is no state.
 	stateJSON string
 	subjects  map[string]bool
 }
 
-// Advertise advertises a service, replacing any with the same name. Errors: ErrInvalidArgument, also for more than 32 services.
+// Advertise advertises a service, replacing all instances with its name. Errors: ErrInvalidArgument, also for more than 32 instances
+// of all services together.
 func (r *EngineRunner) Advertise(service Service) error {
+	return r.tryDeclare(func(declared *declarations) error {
+		declared.withdraw(service.Name)
+		return declared.addInstance(service)
+	})
+}
+
+// AddInstance advertises another instance of a service on this node, or replaces the one with its name and port. Errors: those of
+// Advertise.
+func (r *EngineRunner) AddInstance(service Service) error {
+	return r.tryDeclare(func(declared *declarations) error { return declared.addInstance(service) })
+}
+
+// Withdraw stops advertising all instances of a service.
+func (r *EngineRunner) Withdraw(service string) {
+	r.declare(func(declared *declarations) { declared.withdraw(service) })
+}
+
+func (d *declarations) addInstance(service Service) error {
 	info, err := service.proto()
 	if err != nil {
 		return err
 	}
-	return r.tryDeclare(func(declared *declarations) error {
-		declared.services = withEntry(declared.services, service.Name, info)
-		if len(declared.services) > maxServices {
-			return invalid("service", "a node can have at most %d; withdraw one to advertise %s", maxServices, service.Name)
-		}
-		return nil
-	})
+	d.services = withEntry(d.services, service.instanceKey(), info)
+	if len(d.services) > maxServices {
+		return invalid("service", "a node can have at most %d instances; withdraw one to advertise %s", maxServices, service.Name)
+	}
+	return nil
 }
 
-// Withdraw stops advertising a service.
-func (r *EngineRunner) Withdraw(service string) {
-	r.declare(func(declared *declarations) { declared.services = withoutEntry(declared.services, service) })
+func (d *declarations) withdraw(name string) {
+	d.services = cloneMap(d.services)
+	for key, info := range d.services {
+		if info.Name == name {
+			delete(d.services, key)
+		}
+	}
 }
 
 // ReportLinks reports the state of the links to other nodes. Earlier reports about other peers are kept, and a report about a node

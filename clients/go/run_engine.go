@@ -23,6 +23,10 @@ const (
 //
 // The methods that send wait while the engine joins, for up to the client's deadline. They fail with ErrFenced if its presence ends
 // during the call. Once the run has ended they fail with its error, or else with ErrClosed.
+//
+// With an EngineOptions.Outbox, Send, SendToService, Route, Publish and SendMail instead return once the message is on the engine's
+// disk, also before Run. They then take up to 1 MiB, and fail with ErrFull at the limit of the outbox, and with ErrUnavailable if
+// its disk fails. What the store refuses goes to OnRefused, and a receipt never tells of a duplicate.
 type EngineRunner struct {
 	control  *control
 	config   EngineConfig
@@ -30,6 +34,8 @@ type EngineRunner struct {
 	name     string
 	replica  *replica
 	declared observable[declarations]
+	// outbox is nil if the engine has none.
+	outbox *outbox
 	// present is the current presence, or nil. written has the versions of the declarations that each activity has written for it.
 	present observable[*Engine]
 	written observable[writtenVersions]
@@ -45,9 +51,11 @@ type Presence struct {
 	Client *Client
 }
 
-// EngineRunner returns a runner for a node of a mesh. It reads the cache file, and does not contact the store until it runs.
+// EngineRunner returns a runner for a node of a mesh. It reads the cache file, and does not contact the store until it runs. The
+// directory of an outbox is locked until Run returns or the client is closed.
 //
-// Errors: ErrInvalidArgument, also if the path of the cache names a file with other data.
+// Errors: ErrInvalidArgument, also if the path of the cache names a file with other data, or if the outbox is in use, is damaged, or
+// has the mail of another node.
 func (c *Client) EngineRunner(config EngineConfig, options EngineOptions) (*EngineRunner, error) {
 	// Validate everything now, so that a mistake does not replace a running engine first.
 	if _, err := config.request(); err != nil {
@@ -70,14 +78,20 @@ func (c *Client) EngineRunner(config EngineConfig, options EngineOptions) (*Engi
 			return nil, invalid("Cache", "must name a new file or an engine's cache, but %s: %v; choose another path", cache.path, err)
 		}
 	}
+	options, err := options.resolved()
+	if err != nil {
+		return nil, err
+	}
 	r := &EngineRunner{config: config, options: options, name: name}
 	r.declared.set(declarations{version: 1})
-	var err error
 	if config.State != nil {
 		err = r.SetState(config.State)
 	}
 	if err == nil {
 		r.control, err = newControl(c.withoutFence(), options.RunOptions)
+	}
+	if err == nil && options.Outbox != "" {
+		r.outbox, err = openOutbox(c, options, config.Mesh, name)
 	}
 	if err != nil {
 		return nil, err
@@ -89,7 +103,8 @@ func (c *Client) EngineRunner(config EngineConfig, options EngineOptions) (*Engi
 // Run keeps the node present, hands its messages to the handler, and forwards those for other nodes. It returns only when the engine
 // is stopped, replaced or evicted, and says which. A runner runs only once.
 //
-// To stop it, cancel the context. It then withdraws its services, takes no more messages, waits for its handlers, and leaves.
+// To stop it, cancel the context. It then withdraws its services, takes no more messages, waits for its handlers, sends what its
+// outbox holds, and leaves.
 //
 // Errors: ErrClosed if the client is closed. Otherwise only at the start: ErrInvalidArgument; ErrNotFound if the mesh has no such node;
 // ErrUnauthenticated; ErrPermissionDenied; ErrRefused if it has run before, or a member of the cluster is too old.
@@ -99,12 +114,15 @@ func (r *EngineRunner) Run(ctx context.Context, handler Handler) (StopReason, er
 		background.start(r.replica.keepCache)
 		background.start(func() {
 			if engine, err := await(r.control.ending.life, r.control, &r.present, "the engine to join", isPresent); err == nil {
-				r.replica.follow(engine.meshID)
+				r.replica.follow(engine.meshID, engine.nodeID)
 			}
 		})
 		r.stay(newDispatcher(ctx, worker{control: r.control, handler: handler, node: r.name, forwards: !r.options.HandleTransit}))
 		background.Wait()
 		r.replica.save()
+		if r.outbox != nil {
+			r.outbox.close()
+		}
 	})
 }
 
@@ -113,20 +131,32 @@ func (r *EngineRunner) stay(dispatcher *dispatcher) {
 	membership := &membership{
 		control: r.control, config: r.config, assumeLinks: !r.options.DisableAssumeLinks, instance: randomID(), started: time.Now(),
 	}
+	seen := r.revisionSeenBeforeStart()
 	for !r.control.isEnding() {
 		declared, _ := r.declared.get()
 		isRejoin := membership.previous != nil
-		engine := membership.join(declared)
+		engine := membership.join(declared, r.replica.snapshot() != nil)
 		if engine == nil {
 			continue
+		}
+		if r.outbox != nil {
+			if err := r.outbox.checkAddress(engine.address); err != nil {
+				r.control.abort(err)
+				membership.leave(engine)
+				break
+			}
 		}
 		if isRejoin {
 			r.control.degrade(recording, "the subscriptions are being restored")
 		}
+		wasRestored := seen > 0 && engine.restoredAt > seen
+		seen = engine.token
 		r.present.set(engine)
 		r.control.succeed(staying)
 		var background group
 		background.start(func() { membership.renew(engine) })
+		background.start(func() { r.noteJoin(engine, wasRestored) })
+		flush := r.startSending(engine)
 		r.serve(engine, dispatcher, declared)
 
 		isLeaving := r.control.isEnding()
@@ -134,6 +164,9 @@ func (r *EngineRunner) stay(dispatcher *dispatcher) {
 			// The engine stays present for its last handlers. If this fails, the services end with the presence.
 			background.start(func() { _ = engine.advertise(engine.ending.life, nil) })
 			dispatcher.finish()
+		}
+		flush(r.control.timeToFlush())
+		if isLeaving {
 			membership.leave(engine)
 		}
 		r.present.set(nil)
@@ -147,6 +180,31 @@ func (r *EngineRunner) stay(dispatcher *dispatcher) {
 	dispatcher.finish()
 }
 
+// revisionSeenBeforeStart returns the latest revision of the store that an earlier engine has left on the disk, or 0.
+func (r *EngineRunner) revisionSeenBeforeStart() uint64 {
+	var seen uint64
+	if r.outbox != nil {
+		seen = r.outbox.owner().Token
+	}
+	if cached := r.replica.snapshot(); cached != nil && cached.graph.revision > seen {
+		seen = cached.graph.revision
+	}
+	return seen
+}
+
+// noteJoin tells the program of a restore, and then records the presence by which the next engine would notice one.
+func (r *EngineRunner) noteJoin(engine *Engine, wasRestored bool) {
+	if wasRestored {
+		r.options.callBack("OnRestored", r.options.OnRestored)
+	}
+	if r.outbox == nil {
+		return
+	}
+	if err := r.outbox.recordPresence(engine); err != nil && !errors.Is(err, ErrClosed) {
+		r.options.warnf("%v", err)
+	}
+}
+
 // serve writes the declarations and consumes the mailbox, until the presence or the run ends.
 func (r *EngineRunner) serve(engine *Engine, dispatcher *dispatcher, joinedWith declarations) {
 	ctx, cancel := joinContexts(engine.ending.life, r.control.ending.life)
@@ -154,6 +212,7 @@ func (r *EngineRunner) serve(engine *Engine, dispatcher *dispatcher, joinedWith 
 	writer := newDeclarationWriter(engine, joinedWith)
 	writing.start(func() { r.keepDeclared(ctx, reporting, writer.writeReports) })
 	writing.start(func() { r.keepDeclared(ctx, recording, writer.writeRecords) })
+	writing.start(func() { r.replica.reportApplied(ctx, engine) })
 	// Any other error has ended the presence.
 	if err := dispatcher.consume(ctx, engine.mailbox); errors.Is(err, ErrClosed) {
 		r.control.abort(err)
@@ -189,41 +248,6 @@ func (r *EngineRunner) Presence(ctx context.Context) (Presence, error) {
 	})
 }
 
-// Send puts a message directly into the mailbox of a node; see Engine.Send.
-func (r *EngineRunner) Send(ctx context.Context, to string, content []byte, options ...SendOption) (Receipt, error) {
-	return whenPresent(ctx, r, func(engine *Engine) (Receipt, error) { return engine.Send(ctx, to, content, options...) })
-}
-
-// SendToService puts a message of up to 1 MiB directly into the mailbox of the nearest instance of a service.
-//
-// Errors: ErrNotFound if the service has no instance.
-func (r *EngineRunner) SendToService(ctx context.Context, service string, content []byte, options ...SendOption) (Receipt, error) {
-	if err := checkServiceName(service); err != nil {
-		return Receipt{}, err
-	}
-	return r.Send(ctx, service, content, append([]SendOption{ToService()}, options...)...)
-}
-
-// Route sends a message hop by hop to a node; see Mailbox.Route.
-func (r *EngineRunner) Route(
-	ctx context.Context, destination string, content []byte, ttl time.Duration, options ...SendOption,
-) (Receipt, error) {
-	if destination == "" {
-		return Receipt{}, invalid("destination", "must be the name of a node or a service")
-	}
-	return whenPresent(ctx, r, func(engine *Engine) (Receipt, error) { return engine.Route(ctx, destination, content, ttl, options...) })
-}
-
-// Publish publishes a message from this node; see Client.Publish.
-func (r *EngineRunner) Publish(ctx context.Context, subject string, content []byte, options ...SendOption) (Receipt, error) {
-	return whenPresent(ctx, r, func(engine *Engine) (Receipt, error) { return engine.Publish(ctx, subject, content, options...) })
-}
-
-// SendMail sends or publishes a message with an envelope and delivery options; see Engine.SendMail.
-func (r *EngineRunner) SendMail(ctx context.Context, mail Message, ops ...Op) (Receipt, error) {
-	return whenPresent(ctx, r, func(engine *Engine) (Receipt, error) { return engine.SendMail(ctx, mail, ops...) })
-}
-
 // Request sends a request directly to a node, and waits for the reply; see Mailbox.Request.
 func (r *EngineRunner) Request(
 	ctx context.Context, to string, content []byte, timeout time.Duration, options ...SendOption,
@@ -254,18 +278,19 @@ func (r *EngineRunner) Paths(ctx context.Context) (*Paths, error) {
 }
 
 // Resolve returns the ready instances of a service, nearest first by cost, without those on drained or unreachable nodes. They come
-// from the same copy of the graph as the paths.
+// from the same copy of the graph as the paths. TAG.NAME selects only those with that tag.
 //
 // Errors: ErrInvalidArgument; those of Paths.
 func (r *EngineRunner) Resolve(ctx context.Context, service string) (Resolved, error) {
-	if err := checkServiceName(service); err != nil {
+	selector, err := parseServiceSelector(service)
+	if err != nil {
 		return Resolved{}, err
 	}
 	latest, err := r.replica.read(ctx)
 	if err != nil {
 		return Resolved{}, err
 	}
-	instances := latest.services.instances(service, &latest.graph.graph, latest.graph.pathsBy(ByCost))
+	instances := latest.services.instances(selector, &latest.graph.graph, latest.graph.pathsBy(ByCost))
 	return Resolved{Instances: instances, Age: latest.age()}, nil
 }
 

@@ -117,6 +117,62 @@ func TestEnginesResolveAndCallServices(t *testing.T) {
 	waitForInstances(t, a.EngineRunner, "billing")
 }
 
+// waitForPorts waits until a service resolves to these instances, each written as NODE:PORT.
+func waitForPorts(t *testing.T, engine *runningEngine, service string, want ...string) {
+	t.Helper()
+	Eventually(t, fmt.Sprint(service, " resolves to ", want), func() bool {
+		var found []string
+		for _, instance := range Must(engine.Resolve(Context(t), service))(t).Instances {
+			found = append(found, fmt.Sprint(instance.Node, ":", instance.Port))
+		}
+		return fmt.Sprint(found) == fmt.Sprint(want)
+	})
+}
+
+func TestANodeHasSeveralInstancesOfAService(t *testing.T) {
+	_, client := single(t)
+	square(t, client)
+	a := startEngine(t, client, "a", meshstore.EngineOptions{})
+	b := startEngine(t, client, "b", meshstore.EngineOptions{})
+	Check(t, b.AddInstance(meshstore.Service{Name: "billing", Port: 10443, Tags: []string{"v2.1"}}))
+	Check(t, b.AddInstance(meshstore.Service{Name: "billing", Port: 8443}))
+	Check(t, b.AddInstance(meshstore.Service{Name: "billing-eu", Port: 8443}))
+	Check(t, a.AddInstance(meshstore.Service{Name: "billing", Port: 20443}))
+	waitForPorts(t, a, "billing", "a:20443", "b:8443", "b:10443")
+	waitForPorts(t, a, "v2.1.billing", "b:10443")
+	waitForPorts(t, a, "1.billing")
+
+	Check(t, b.AddInstance(meshstore.Service{Name: "billing", Port: 8443, Tags: []string{"eu", "v2.1"}}))
+	waitForPorts(t, a, "v2.1.billing", "b:8443", "b:10443")
+	Fails(t, b.Advertise(meshstore.Service{Name: "billing", Tags: []string{""}}), meshstore.ErrInvalidArgument)
+	Check(t, b.AddInstance(meshstore.Service{Name: "billing", Port: 80}))
+	waitForPorts(t, a, "billing", "a:20443", "b:80", "b:8443", "b:10443")
+
+	Check(t, b.Advertise(meshstore.Service{Name: "billing", Port: 443}))
+	waitForPorts(t, a, "billing", "a:20443", "b:443")
+	Check(t, b.AddInstance(meshstore.Service{Name: "billing", Port: 444}))
+	b.Withdraw("billing")
+	waitForPorts(t, a, "billing", "a:20443")
+	waitForPorts(t, a, "billing-eu", "b:8443")
+}
+
+func TestACallerChoosesInstancesByTag(t *testing.T) {
+	_, client := single(t)
+	ctx := Context(t)
+	square(t, client)
+	a := startEngine(t, client, "a", meshstore.EngineOptions{})
+	b := startEngine(t, client, "b", meshstore.EngineOptions{})
+	c := startEngine(t, client, "c", meshstore.EngineOptions{})
+	Check(t, b.Advertise(meshstore.Service{Name: "billing", Tags: []string{"v1"}}))
+	Check(t, c.Advertise(meshstore.Service{Name: "billing", Tags: []string{"v2"}}))
+	waitForInstances(t, a.EngineRunner, "billing", "b", "c")
+
+	Equal(t, Must(a.RequestService(ctx, "v2.billing", nil, Patience))(t).From, "c")
+	Fails(t, ErrorOf(a.RequestService(ctx, "v3.billing", nil, Patience)), meshstore.ErrNotFound, "billing")
+	sent := Must(a.SendToService(ctx, "v2.billing", nil))(t)
+	Equal(t, Next(t, c.received).ID, sent.ID)
+}
+
 func TestEnginesRouteMailAndReportWhatIsUndeliverable(t *testing.T) {
 	_, client := single(t)
 	ctx := Context(t)
@@ -300,6 +356,44 @@ func TestAnEngineStartsFromItsCacheWhileTheStoreIsAway(t *testing.T) {
 	Next(t, cached.Changed())
 }
 
+func TestTheCacheFileIsWrittenOnlyWhenItsContentChanges(t *testing.T) {
+	_, client := single(t)
+	square(t, client)
+	path := filepath.Join(t.TempDir(), "a.graph")
+	options, away := meshstore.EngineOptions{Cache: path}, offline(t)
+	ageInFile := func() time.Duration {
+		if age, known := newRunner(t, away, "a", options).GraphAge(); known {
+			return age
+		}
+		return math.MaxInt64
+	}
+	a := startEngine(t, client, "a", options)
+	Eventually(t, "the file is written", func() bool { return ageInFile() < time.Hour })
+	written := Must(os.ReadFile(path))(t)
+
+	// This changes the revision of the graph, since its watch also sends the routes of other meshes.
+	before := Must(a.Paths(Context(t)))(t)
+	ApplyMesh(t, client, MeshSpec("other", []string{"x", "y"}, Route("x", "y", 1)))
+	Next(t, before.Changed())
+	changed := time.Now()
+	Eventually(t, "the file is confirmed", func() bool { return ageInFile() < time.Since(changed)-2*time.Second })
+	Equal(t, Must(os.ReadFile(path))(t), written)
+
+	confirmation := Must(os.ReadFile(path + ".meshstore-confirmed"))(t)
+	Check(t, a.Advertise(meshstore.Service{Name: "billing"}))
+	Eventually(t, "the file has the service", func() bool { return bytes.Contains(Must(os.ReadFile(path))(t), []byte("billing")) })
+	Check(t, os.Remove(path))
+	Eventually(t, "the file is written again", func() bool { return ageInFile() < time.Hour })
+	a.stop()
+	a.endsAs(t, meshstore.Stopped)
+
+	// A confirmation counts only for the content that it names.
+	Check(t, os.WriteFile(path, written, 0o600))
+	confirmation[0] ^= 1
+	Check(t, os.WriteFile(path+".meshstore-confirmed", confirmation, 0o600))
+	Equal(t, time.Since(changed) <= ageInFile(), true)
+}
+
 func TestAnUnusableCacheFileIsIgnoredWithAWarning(t *testing.T) {
 	_, client := single(t)
 	square(t, client)
@@ -370,11 +464,12 @@ func TestInvalidEnginesAndDeclarationsAreRefused(t *testing.T) {
 	}
 
 	engine := newRunner(t, client, "a", meshstore.EngineOptions{})
-	for _, name := range []string{"", "Billing", "-a", "a-", "a.b", "a\n", strings.Repeat("a", 64)} {
+	for _, name := range []string{"", "Billing", "-a", "a-", "a.", ".a", "v2.Billing", "a\n", strings.Repeat("a", 64)} {
 		Fails(t, engine.Advertise(meshstore.Service{Name: name}), meshstore.ErrInvalidArgument, "service")
 		Fails(t, ErrorOf(engine.Resolve(ctx, name)), meshstore.ErrInvalidArgument, "service")
 		Fails(t, ErrorOf(engine.SendToService(ctx, name, nil)), meshstore.ErrInvalidArgument, "service")
 	}
+	Fails(t, engine.AddInstance(meshstore.Service{Name: "v2.billing"}), meshstore.ErrInvalidArgument, "service")
 	for _, tags := range [][]string{{""}, {"\xff"}, {strings.Repeat("a", 64)}, strings.Split(strings.Repeat("a", 17), "")} {
 		Fails(t, engine.Advertise(meshstore.Service{Name: "billing", Tags: tags}), meshstore.ErrInvalidArgument, "Tags")
 	}
@@ -383,6 +478,8 @@ func TestInvalidEnginesAndDeclarationsAreRefused(t *testing.T) {
 	}
 	Fails(t, engine.Advertise(meshstore.Service{Name: "more"}), meshstore.ErrInvalidArgument, "at most 32")
 	Check(t, engine.Advertise(meshstore.Service{Name: "service-0", Port: 80}))
+	Fails(t, engine.AddInstance(meshstore.Service{Name: "service-0", Port: 81}), meshstore.ErrInvalidArgument, "at most 32")
+	Check(t, engine.AddInstance(meshstore.Service{Name: "service-0", Port: 80, NotReady: true}))
 
 	for _, link := range []meshstore.Link{{}, {Peer: "a"}, {Peer: "\xff"}, {Peer: "b", Loss: math.NaN()}, {Peer: "b", Loss: 2}, {Peer: "b", Latency: -1}} {
 		Fails(t, engine.ReportLinks(link), meshstore.ErrInvalidArgument)

@@ -33,12 +33,13 @@ type membership struct {
 	previous *Engine
 }
 
-// join tries once to join. If that fails, it pauses and returns nil, and may have ended the run.
-func (m *membership) join(declared declarations) *Engine {
+// join tries once to join. If that fails, it pauses and returns nil, and may have ended the run. keepsGraph says
+// whether the engine already serves a copy of the graph.
+func (m *membership) join(declared declarations, keepsGraph bool) *Engine {
 	ctx := m.ending.life
 	var engine *Engine
 	err := m.monitor(staying, 0, func() (err error) {
-		engine, err = m.tryJoin(ctx, declared)
+		engine, err = m.tryJoin(ctx, declared, keepsGraph)
 		return err
 	})
 	switch {
@@ -54,9 +55,9 @@ func (m *membership) join(declared declarations) *Engine {
 	return engine
 }
 
-func (m *membership) tryJoin(ctx context.Context, declared declarations) (_ *Engine, err error) {
+func (m *membership) tryJoin(ctx context.Context, declared declarations, keepsGraph bool) (_ *Engine, err error) {
 	request := &pb.StartEngineRequest{
-		Mesh: m.config.Mesh, Instance: m.instance, HasHandler: true, AssumeLinks: m.assumeLinks,
+		Mesh: m.config.Mesh, Instance: m.instance, HasHandler: true, AssumeLinks: m.assumeLinks, KeepsGraph: keepsGraph,
 		StateJson: optional(declared.stateJSON), Links: sortedValues(declared.links), Services: sortedValues(declared.services),
 	}
 	if request.TtlMs, err = toMillis("TTL", m.config.TTL); err != nil {
@@ -82,7 +83,8 @@ func (m *membership) tryJoin(ctx context.Context, declared declarations) (_ *Eng
 	return m.client.newEngine(m.config, address, joined), nil
 }
 
-// renew renews an engine's lease until the engine ends. It ends the engine if the store reports that the lease is gone.
+// renew renews an engine's lease until the engine ends. It ends the engine if the store reports that the lease is gone, or that it
+// was restored from a backup: the lease may survive that, but not what the engine has declared since.
 func (m *membership) renew(engine *Engine) {
 	life := engine.ending.life
 	interval := clamp(m.config.TTL/3, 0, maxRenewalInterval)
@@ -92,7 +94,11 @@ func (m *membership) renew(engine *Engine) {
 	for wait := jitter(interval / 2); sleep(life, wait); {
 		sent := time.Now()
 		err := m.monitor(staying, 0, func() error {
-			_, err := leases.KeepAlive(life, &pb.KeepAliveRequest{Ids: []uint64{engine.lease}})
+			response, err := leases.KeepAlive(life, &pb.KeepAliveRequest{Ids: []uint64{engine.lease}})
+			if response.GetRestoredAtRevision() > engine.token {
+				engine.lose()
+				return engine.Err()
+			}
 			return engine.explain(err)
 		})
 		if err == nil {

@@ -4,6 +4,7 @@ package meshstore
 
 import (
 	"log"
+	"runtime/debug"
 	"time"
 )
 
@@ -24,7 +25,7 @@ type RunOptions struct {
 	// HandlerTimeout is the deadline of a handler's context. Until then its claim is extended. Default: 10 minutes.
 	HandlerTimeout time.Duration
 	// ShutdownTimeout is how long a stopping runner waits for its handlers. It then cancels their contexts, and releases their
-	// messages. Default: 10 s.
+	// messages. An engine then sends from its outbox for at most as long again. Default: 10 s.
 	ShutdownTimeout time.Duration
 	// OnUndeliverable is called instead of the handler with each notice about undeliverable routed mail from this mailbox. Default:
 	// log a warning.
@@ -44,6 +45,58 @@ type EngineOptions struct {
 	DisableAssumeLinks bool
 	// HandleTransit also gives the handler the mail for other nodes. Messages that the handler does not settle are then forwarded.
 	HandleTransit bool
+	// Outbox is a directory of this engine alone, which is created if it is missing. The engine's mail waits there until the store has
+	// it, and is sent exactly once and in order, across crashes and outages.
+	Outbox string
+	// OutboxLimit is the size of the waiting messages, in bytes, above which the outbox refuses more. Default: 256 MiB.
+	OutboxLimit int64
+	// OnRefused is called with each message of the outbox that the store refuses for good, that has expired there, or that is damaged.
+	// Later messages wait until it returns, and a crash may repeat the call. Default: log a warning.
+	OnRefused func(RefusedMail)
+	// OnRestored is called when the engine has joined a store that was restored from a backup, so that writes may be lost. An engine
+	// needs a Cache or an Outbox to notice a restore from before its start. Default: log a warning.
+	OnRestored func()
+}
+
+// resolved checks the options, and returns them with defaults filled in.
+func (o EngineOptions) resolved() (_ EngineOptions, err error) {
+	if o.RunOptions, err = o.RunOptions.resolved(); err != nil {
+		return o, err
+	}
+	switch {
+	case o.OutboxLimit < 0:
+		return o, invalid("OutboxLimit", "must not be negative, is %d", o.OutboxLimit)
+	case o.OutboxLimit > 0 && o.Outbox == "":
+		return o, invalid("OutboxLimit", "needs an Outbox")
+	}
+	o.OutboxLimit = orDefault(o.OutboxLimit, defaultOutboxLimit)
+	if o.OnRefused == nil {
+		o.OnRefused = o.logRefused
+	}
+	if o.OnRestored == nil {
+		o.OnRestored = func() { o.warnf("the store was restored from a backup, so writes since that backup are lost") }
+	}
+	return o, nil
+}
+
+func (o RunOptions) logRefused(refused RefusedMail) {
+	message := refused.Message
+	if message == nil {
+		o.warnf("%s", refused.Reason)
+		return
+	}
+	receiver := orDefault(orDefault(message.To, message.Service), orDefault(message.Envelope.Destination, message.Envelope.Subject))
+	o.warnf("the message %q to %q was dropped from the outbox: %s", message.ID, receiver, refused.Reason)
+}
+
+// callBack calls a function of the program, whose panic must not end a loop of the run.
+func (o RunOptions) callBack(name string, callback func()) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			o.warnf("panic in %s: %v\n%s", name, cause, debug.Stack())
+		}
+	}()
+	callback()
 }
 
 // resolved checks the options, and returns them with defaults filled in.

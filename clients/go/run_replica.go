@@ -18,7 +18,7 @@ import (
 const (
 	// updateInterval is the pause after each update, which coalesces a burst of changes into one update.
 	updateInterval = 20 * time.Millisecond
-	// saveInterval is the minimum time between two writes of the cache file.
+	// saveInterval is the minimum time between two updates of the cache.
 	saveInterval = time.Second
 	// servicesWait is how long one call waits for a change of the services.
 	servicesWait = 5 * time.Second
@@ -28,6 +28,8 @@ const (
 type snapshot struct {
 	graph *frozenGraph
 	listing
+	// applied is the revision of the graph when its topology or the engine's presence last changed; 0 if it is from the cache file.
+	applied uint64
 }
 
 // listing has the services as the store has last listed them.
@@ -83,7 +85,7 @@ type replica struct {
 	wanted   chan struct{}
 	wantOnce sync.Once
 
-	// saved is the snapshot in the cache file, and saveFailed whether the last write has failed. One goroutine saves at a time.
+	// saved is the snapshot that was saved last, and saveFailed whether the last attempt has failed. One goroutine saves at a time.
 	saved      *snapshot
 	saveFailed bool
 }
@@ -96,7 +98,7 @@ func newReplica(control *control, cache cacheFile) *replica {
 	}
 	r.want()
 	var err error
-	if r.saved, err = cache.read(); err != nil {
+	if r.saved, err = r.cache.read(); err != nil {
 		control.options.warnf("the cache file %s is ignored: %v", cache.path, err)
 	}
 	r.latest.set(replicaState{snapshot: r.saved})
@@ -132,14 +134,14 @@ func (r *replica) publish(next *snapshot) {
 }
 
 // follow waits until the replica is wanted, and then keeps it up to date until the run ends.
-func (r *replica) follow(meshID string) {
+func (r *replica) follow(meshID, nodeID string) {
 	life := r.control.ending.life
 	select {
 	case <-r.wanted:
 	case <-life.Done():
 	}
 	for life.Err() == nil {
-		err := r.followUntilError(life, meshID)
+		err := r.followUntilError(life, meshID, nodeID)
 		if life.Err() == nil && !isTransient(err) && r.snapshot() == nil {
 			r.latest.set(replicaState{err: err})
 		}
@@ -147,7 +149,7 @@ func (r *replica) follow(meshID string) {
 	}
 }
 
-func (r *replica) followUntilError(ctx context.Context, meshID string) error {
+func (r *replica) followUntilError(ctx context.Context, meshID, nodeID string) error {
 	var background group
 	defer background.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -164,6 +166,7 @@ func (r *replica) followUntilError(ctx context.Context, meshID string) error {
 	var listed listing
 	// frozen is nil if live has changed since it was published.
 	var frozen *frozenGraph
+	var applied uint64
 	// pause is nil unless the last update was less than updateInterval ago.
 	var pause <-chan time.Time
 	for hasNews := false; ; {
@@ -171,6 +174,9 @@ func (r *replica) followUntilError(ctx context.Context, meshID string) error {
 		case event, open := <-watch.Events():
 			if !open {
 				return watch.Err()
+			}
+			if live.needsReport(event, nodeID) {
+				applied = event.Revision
 			}
 			live.apply(event)
 			frozen, hasNews = nil, true
@@ -185,7 +191,7 @@ func (r *replica) followUntilError(ctx context.Context, meshID string) error {
 			if frozen == nil {
 				frozen = live.freeze(meshID, r.cache.node)
 			}
-			r.publish(&snapshot{graph: frozen, listing: listed})
+			r.publish(&snapshot{graph: frozen, listing: listed, applied: applied})
 			hasNews, pause = false, time.After(updateInterval)
 		}
 	}
@@ -237,13 +243,13 @@ func (r *replica) keepCache() {
 	}
 }
 
-// save writes the cache file, if there is one and it is out of date. It reports whether it attempted a write.
+// save updates the cache, if there is one and it is out of date. It reports whether it attempted that.
 func (r *replica) save() bool {
 	latest := r.snapshot()
 	if r.cache.path == "" || latest == r.saved {
 		return false
 	}
-	err := r.cache.write(latest)
+	err := r.cache.update(latest)
 	if err == nil {
 		r.saved = latest
 	} else if !r.saveFailed {

@@ -1,5 +1,6 @@
 // Scenarioengine is the Go engine of the scenario suite. It does the same as tests/engines/engine.rs: it reads one command per line
-// of standard input, stops at EOF, and prints a line for each event.
+// of standard input, stops at EOF, and prints a line for each event. The variable SCENARIO_OUTBOX names a directory for an outbox
+// of 1 MiB.
 //
 // usage: scenarioengine ENDPOINTS MESH NODE [CACHE]
 package main
@@ -41,9 +42,15 @@ func main() {
 	if len(os.Args) > 4 {
 		options.Cache = os.Args[4]
 	}
+	if options.Outbox = os.Getenv("SCENARIO_OUTBOX"); options.Outbox != "" {
+		options.OutboxLimit = 1 << 20
+	}
+	options.OnRefused = printRefusal
+	options.OnRestored = func() { fmt.Println("restored") }
 	engine, err := client.EngineRunner(config, options)
 	if err != nil {
-		log.Fatal(err)
+		fmt.Println("failed", describe(err))
+		return
 	}
 
 	ctx, stop := context.WithCancel(context.Background())
@@ -66,6 +73,14 @@ func printChanges(engine *meshstore.EngineRunner, status meshstore.RunStatus) {
 			fmt.Println("status", status.State)
 		}
 	}
+}
+
+func printRefusal(refused meshstore.RefusedMail) {
+	var content string
+	if refused.Message != nil {
+		content = strings.ToValidUTF8(string(refused.Message.Content), "\uFFFD")
+	}
+	fmt.Println("refused", content, refused.Reason)
 }
 
 // handle acts on the content fail:TEXT, sleep:MILLISECONDS or echo:TEXT, and acknowledges any other.
@@ -117,6 +132,10 @@ func execute(ctx context.Context, engine *meshstore.EngineRunner, line string) (
 		err = engine.Ready(ctx)
 	case is("advertise", 2):
 		err = engine.Advertise(meshstore.Service{Name: words[1], Port: 8443, Tags: []string{"v2"}, NotReady: words[2] != "ready"})
+	case is("add-instance", 4):
+		port, _ := strconv.ParseUint(words[2], 10, 16)
+		service := meshstore.Service{Name: words[1], Port: uint16(port), Tags: []string{words[3]}, NotReady: words[4] != "ready"}
+		err = engine.AddInstance(service)
 	case is("withdraw", 1):
 		engine.Withdraw(words[1])
 	case is("link", 2):
@@ -137,6 +156,12 @@ func execute(ctx context.Context, engine *meshstore.EngineRunner, line string) (
 			ttl = time.Millisecond // As in Rust. For Route, 0 means no TTL.
 		}
 		_, err = engine.Route(ctx, words[1], []byte(words[2]), ttl)
+	case is("publish", 2):
+		_, err = engine.Publish(ctx, words[1], []byte(words[2]))
+	case is("outbox", 0):
+		if status, hasOutbox := engine.OutboxStatus(); hasOutbox {
+			result = fmt.Sprint(status.Messages)
+		}
 	case is("request", 3):
 		return request(ctx, engine, words[1], words[2], milliseconds(words[3]))
 	case is("resolve", 1):
@@ -191,6 +216,8 @@ func describe(err error) string {
 		class = "refused"
 	case errors.Is(err, context.DeadlineExceeded):
 		class = "timeout"
+	case errors.Is(err, meshstore.ErrResourceExhausted):
+		class = "full"
 	}
 	return class + " " + err.Error()
 }

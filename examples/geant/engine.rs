@@ -1,5 +1,5 @@
-//! One engine of the demo, in a process of its own. It is `examples/mesh_engine.rs`, with a record of what has arrived, and with
-//! links that the demo can cut.
+//! One engine of the demo, in a process of its own. It is `examples/mesh_engine.rs`, with an outbox, a record of what has arrived,
+//! and instructions from the demo.
 
 use std::time::Duration;
 
@@ -12,6 +12,9 @@ use meshstore::{
     },
 };
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use super::billing;
 
 pub(crate) const MESH: &str = "geant";
 /// The prefix of the keys in shared state that record arrivals.
@@ -22,11 +25,15 @@ pub(crate) const TTL: Duration = Duration::from_secs(5);
 /// that stopping the cluster cleans them up.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The content of a message without a destination. It tells an engine that its link to a neighbour has failed, or works again.
+/// The content of a message from the demo to an engine.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct LinkChange {
-    pub(crate) peer: String,
-    pub(crate) up: bool,
+pub(crate) enum Instruction {
+    /// Its link to a neighbour has failed, or works again.
+    ReportLink { peer: String, up: bool },
+    /// It becomes an instance of the service `billing`.
+    Bill,
+    /// It starts or stops sending readings to that service.
+    Meter { is_on: bool },
 }
 
 /// The record of a demand that has reached its destination.
@@ -44,20 +51,32 @@ pub(crate) fn encode(content: &impl Serialize) -> Vec<u8> {
 }
 
 pub(crate) async fn run(client: Client, name: &str) -> Result<()> {
-    let engine = client.engine(MESH, name).ttl(TTL).runner(EngineOptions::default())?;
-    engine.advertise(Service::new("traffic"))?;
+    let options = EngineOptions::default().outbox(format!(".cluster/outbox-{name}"));
+    let engine = client.engine(MESH, name).ttl(TTL).runner(options)?;
+    let (meter, is_on) = watch::channel(false);
+    tokio::spawn(billing::meter(engine.clone(), is_on));
     tokio::spawn(stop_when_abandoned(engine.clone()));
     let handle_of_engine = engine.clone();
-    println!("{name} was {}", engine.run(move |delivery| handle(handle_of_engine.clone(), delivery)).await?);
+    let reason = engine.run(move |delivery| handle(handle_of_engine.clone(), meter.clone(), delivery)).await?;
+    println!("{name} was {reason}");
     Ok(())
 }
 
-async fn handle(engine: EngineRunner, delivery: Delivery) -> Result<(), HandlerError> {
+async fn handle(engine: EngineRunner, meter: watch::Sender<bool>, delivery: Delivery) -> Result<(), HandlerError> {
+    if delivery.service() == Some(billing::SERVICE) {
+        return billing::bill(&engine, &delivery).await;
+    }
     if !delivery.envelope().destination.is_empty() {
         return Ok(record_arrival(&engine, &delivery).await?);
     }
-    let LinkChange { peer, up } = serde_json::from_slice(&delivery.message().content)?;
-    Ok(engine.report_link(&peer, if up { Link::up() } else { Link::down() })?)
+    match serde_json::from_slice(&delivery.message().content)? {
+        Instruction::ReportLink { peer, up } => {
+            engine.report_link(&peer, if up { Link::up() } else { Link::down() })?
+        }
+        Instruction::Bill => engine.advertise(Service::new(billing::SERVICE))?,
+        Instruction::Meter { is_on } => meter.send(is_on)?,
+    }
+    Ok(())
 }
 
 async fn stop_when_abandoned(engine: EngineRunner) {

@@ -1,11 +1,13 @@
 //! The program of `scripts/demo`: 22 engines carry the 462 traffic demands of the GÉANT research network hop by hop, while an engine,
-//! a link, the leader and then the whole store fail. At the end every demand must have arrived exactly once.
+//! a link, the leader and then the whole store fail. At the end every demand must have arrived exactly once. Meanwhile one site
+//! sends readings to a service, which loses an instance.
 //!
 //! `scripts/demo` has started the cluster and applied the mesh. Each engine is a child process of this program, started
 //! as `geant --engine NAME`.
 
 #![allow(clippy::print_stdout, reason = "a demonstration: it talks")]
 
+mod billing;
 mod engine;
 
 use std::{
@@ -25,7 +27,7 @@ use meshstore::{
 use serde::Deserialize;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::engine::{ARRIVALS, Arrival, LinkChange, encode};
+use self::engine::{ARRIVALS, Arrival, Instruction, encode};
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -108,7 +110,10 @@ async fn main() -> Outcome<()> {
     let all_arrive = wait_for_arrivals(&client, &progress, (0..demands.len()).collect());
     tokio::try_join!(send(&client, &demands), story.run(), all_arrive)?;
     progress.finish();
-    verify(&client, &demands).await
+    let billed = billing::verify(&client).await?;
+    verify(&client, &demands).await?;
+    println!("{billed}");
+    Ok(())
 }
 
 fn start_engine(name: &str) -> Outcome<Child> {
@@ -149,14 +154,21 @@ struct Story<'a> {
 impl Story<'_> {
     async fn run(mut self) -> Outcome<()> {
         self.tell("every engine is present, and has reported its links");
-        sleep(Duration::from_secs(2)).await;
 
         let victim = self.node_on_path(2)?;
+        self.instruct(&victim, &Instruction::Bill).await?;
+        self.instruct(TO, &Instruction::Bill).await?;
+        self.instruct(FROM, &Instruction::Meter { is_on: true }).await?;
+        self.tell(&format!("{FROM} sends meter readings to the service billing, which {victim} and {TO} offer"));
+        sleep(Duration::from_secs(2)).await;
+
         let mut process = self.engines.remove(&victim).ok_or("a node without an engine")?;
         process.kill()?;
         process.wait()?;
         wait_until(&mut self.paths, "the engine is gone", |paths| !paths.graph().is_present(&victim)).await?;
-        self.tell(&format!("the engine of {victim} was killed with SIGKILL, and its presence has run out"));
+        self.tell(&format!(
+            "the engine of {victim} was killed with SIGKILL, its presence has run out, and {TO} does the billing"
+        ));
 
         let near_end = self.node_on_path(2)?;
         let far_end = self.node_on_path(3)?;
@@ -175,10 +187,12 @@ impl Story<'_> {
             cluster(&["kill", node]).await?;
         }
         self.tell(&format!(
-            "the link works again, but the whole store is killed, for {OUTAGE:?}: twice as long as a presence lasts"
+            "the link works again, but the whole store is killed, for {OUTAGE:?}: twice as long as a presence lasts; \
+             {FROM} goes on sending, into its outbox"
         ));
         sleep(OUTAGE).await;
         cluster(&["up"]).await?;
+        self.instruct(FROM, &Instruction::Meter { is_on: false }).await?;
 
         let is_of_others = |demand: &Demand| demand.source != victim && demand.destination != victim;
         let others = (0..).zip(self.demands).filter_map(|(number, demand)| is_of_others(demand).then_some(number));
@@ -214,9 +228,14 @@ impl Story<'_> {
         self.progress.suspend(|| println!("-- {what}\n   {}", self.path().join(" > ")));
     }
 
+    async fn instruct(&self, node: &str, instruction: &Instruction) -> Outcome<()> {
+        self.client.clone().with_deadline(PATIENCE).mailbox("demo").send(node, encode(instruction)).await?;
+        Ok(())
+    }
+
     /// Has an engine report a link, and waits until the paths reflect the report.
     async fn set_link(&mut self, node: &str, peer: &str, up: bool) -> Outcome<()> {
-        self.client.mailbox("demo").send(node, encode(&LinkChange { peer: peer.into(), up })).await?;
+        self.instruct(node, &Instruction::ReportLink { peer: peer.into(), up }).await?;
         let is_reported = |paths: &Paths| {
             let graph = paths.graph();
             let link = graph.node(node).zip(graph.node(peer)).and_then(|(node, peer)| graph.link(node, peer));
@@ -259,7 +278,8 @@ async fn wait_for_arrivals(client: &Client, progress: &ProgressBar, mut missing:
 
 /// Checks that each demand has arrived once, from its source at its destination, and that nothing is still under way.
 async fn verify(client: &Client, demands: &[Demand]) -> Outcome<()> {
-    // A duplicated message would still be in a mailbox, or arrive later.
+    // A duplicated message would still be in a mailbox, or arrive later. Acknowledgements of instructions may take a moment.
+    sleep(Duration::from_secs(1)).await;
     if let Some(status) = client.mailboxes().list_all("").await?.first() {
         return Err(format!("the mailbox of {} is not empty: {status:?}", status.mailbox).into());
     }

@@ -307,7 +307,7 @@ func (e *Engine) Request(ctx context.Context, to string, content []byte, timeout
 	return e.mailbox.Request(ctx, to, content, timeout, options...)
 }
 
-// RequestService is like Request, for the nearest instance of a service. Errors: ErrNotFound if it has none.
+// RequestService is like Request, for the nearest free instance of a service, NAME or TAG.NAME. Errors: ErrNotFound if it has none.
 func (e *Engine) RequestService(
 	ctx context.Context, service string, content []byte, timeout time.Duration, options ...SendOption,
 ) (Reply, error) {

@@ -53,6 +53,8 @@ type outbox struct {
 	status     observable[OutboxStatus]
 	// isOwn is unset while the directory has mail from another name, which may be this node's earlier name.
 	isOwn observable[bool]
+	// hasInheritedMail is set if an earlier run has left messages, which only the same address may send.
+	hasInheritedMail bool
 	// forgetCleanup tells the client that it need not close the outbox.
 	forgetCleanup func()
 
@@ -101,6 +103,7 @@ func (o *outbox) unusable(reason error) error {
 // renamed, so the decision is left to adopt.
 func (o *outbox) checkOwner() error {
 	state := o.directory.file.state
+	o.hasInheritedMail = !state.isEmpty()
 	switch {
 	case state.Owner.Mesh == o.mesh && state.Owner.Node == o.node:
 		o.isOwn.set(true)
@@ -119,10 +122,7 @@ func foreignMail(owner outboxOwner) error {
 
 // checkAddress checks that the engine that has joined with this address may send the mail.
 func (o *outbox) checkAddress(address string) error {
-	if isOwn, _ := o.isOwn.get(); isOwn {
-		return nil
-	}
-	if owner := o.owner(); owner.Address != address {
+	if owner := o.owner(); o.hasInheritedMail && owner.Address != "" && owner.Address != address {
 		return o.unusable(foreignMail(owner))
 	}
 	o.isOwn.set(true)

@@ -255,7 +255,7 @@ func (r *EngineRunner) Request(
 	return whenPresent(ctx, r, func(engine *Engine) (Reply, error) { return engine.Request(ctx, to, content, timeout, options...) })
 }
 
-// RequestService is like Request, for the nearest instance of a service. Errors: ErrNotFound if it has none.
+// RequestService is like Request, for the nearest free instance of a service, NAME or TAG.NAME. Errors: ErrNotFound if it has none.
 func (r *EngineRunner) RequestService(
 	ctx context.Context, service string, content []byte, timeout time.Duration, options ...SendOption,
 ) (Reply, error) {

@@ -183,6 +183,14 @@ func (r *EngineRunner) startSending(engine *Engine) (flush func(time.Duration)) 
 	}
 }
 
+// notifyRefused logs a message that the program has failed to take, since it is deleted all the same.
 func (r *EngineRunner) notifyRefused(refused RefusedMail) {
-	r.options.callBack("OnRefused", func() { r.options.OnRefused(refused) })
+	isTaken := false
+	r.options.callBack("OnRefused", func() {
+		r.options.OnRefused(refused)
+		isTaken = true
+	})
+	if !isTaken {
+		r.options.logRefused(refused)
+	}
 }

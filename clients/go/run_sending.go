@@ -15,9 +15,7 @@ func (r *EngineRunner) Send(ctx context.Context, to string, content []byte, opti
 	return whenPresent(ctx, r, func(engine *Engine) (Receipt, error) { return engine.Send(ctx, to, content, options...) })
 }
 
-// SendToService puts a message of up to 1 MiB directly into the mailbox of the nearest instance of a service.
-//
-// Errors: ErrNotFound if the service has no instance.
+// SendToService puts a message of up to 1 MiB into the mailbox of a service, NAME or TAG.NAME, where it waits for an instance.
 func (r *EngineRunner) SendToService(ctx context.Context, service string, content []byte, options ...SendOption) (Receipt, error) {
 	if _, err := parseServiceSelector(service); err != nil {
 		return Receipt{}, err

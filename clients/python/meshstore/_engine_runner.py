@@ -274,9 +274,17 @@ class EngineRunner(Runner[M], Sender[M], LeaseScope[M, Engine[M]]):
 
     def _on_event(self, kind: str, content: Any) -> None:
         if kind == "refused":
-            notify(self._engine_options.get("on_refused", _log_refusal), refused_mail_of(content))
+            notify(self._hand_back, refused_mail_of(content))
         elif kind == "restored":
             notify(lambda _: self._engine_options.get("on_restored", _log_restore)(), None)
+
+    def _hand_back(self, refused: RefusedMail) -> None:
+        try:
+            self._engine_options.get("on_refused", _log_refusal)(refused)
+        except BaseException:
+            # The message is deleted all the same.
+            _log_refusal(refused)
+            raise
 
     def _end(self) -> None:
         self._state.graph.close()

@@ -261,7 +261,7 @@ impl EngineRunner {
         Ok(PresenceLease { address: mailbox.name().into(), lease, fence })
     }
 
-    /// Puts a message directly into the mailbox of a node, or of the nearest instance of a service. Returns its id.
+    /// Puts a message directly into the mailbox of a node or a service. Returns its id.
     ///
     /// With an [outbox](EngineOptions::outbox) it returns once the message is on the engine's disk, even before the engine runs. The
     /// content can then have up to 1 MiB, and the store's refusals go to [`on_refused`](EngineOptions::on_refused).
@@ -291,7 +291,7 @@ impl EngineRunner {
         }
     }
 
-    /// Sends a request directly to a node, or to the nearest instance of a service, and waits for the reply.
+    /// Sends a request directly to a node or a service, and waits for the reply.
     ///
     /// Errors: those of [`mailbox`](Self::mailbox) and of [`Mailbox::request`].
     pub async fn request(&self, to: impl Into<Recipient>, mail: impl Into<Mail>, timeout: Duration) -> Result<Reply> {

@@ -39,7 +39,7 @@ impl Guard {
             if let Some(Item::Node(Node { name, .. })) = &edit.before {
                 cut_off.nodes.remove(name);
             }
-            Ok(cut_off)
+            Ok::<_, Failure>(cut_off)
         };
         if self.dry_run {
             let cut_off = forecast.await?;

@@ -99,6 +99,6 @@ async fn check_grpc(endpoint: &Endpoint, service: &str) -> Result<(), String> {
 }
 
 /// The innermost error, since the outer ones say only that a request has failed.
-fn root_cause(error: &dyn Error) -> String {
+fn root_cause(error: &(dyn Error + 'static)) -> String {
     error.source().map_or_else(|| error.to_string(), root_cause)
 }

@@ -65,6 +65,8 @@ pub(super) struct Outbox {
     mesh: String,
     node: String,
     run: u64,
+    /// Whether an earlier run has left messages, which only the same address may send.
+    has_inherited_mail: bool,
     ids: Jitter,
     /// `None` once it is closed.
     file: Arc<sync::Mutex<Option<OutboxFile>>>,
@@ -117,6 +119,7 @@ impl Outbox {
             mesh: mesh.into(),
             node: node.into(),
             run: ids.next().max(1),
+            has_inherited_mail: messages > 0,
             ids,
             state: watch::Sender::new(State { contents: file.contents().clone(), is_owned, error: None }),
             file: Arc::new(sync::Mutex::new(Some(file))),
@@ -142,8 +145,9 @@ impl Outbox {
 
     /// Records a join. Errors: `InvalidArgument` if the outbox has the mail of another node.
     pub(super) async fn record_join(self: &Arc<Self>, address: &str, token: u64) -> Result<()> {
-        if self.state.borrow().contents.owner.address != address {
-            self.check_owned()?;
+        let previous = self.state.borrow().contents.owner.clone();
+        if self.has_inherited_mail && !previous.address.is_empty() && previous.address != address {
+            return Err(foreign(&self.directory, &previous));
         }
         self.state.send_modify(|state| state.is_owned = true);
         let owner = Owner { mesh: self.mesh.clone(), node: self.node.clone(), address: address.into(), token };
@@ -177,15 +181,16 @@ impl Outbox {
             file = Arc::clone(&self.file).lock_owned() => {
                 let outbox = Arc::clone(self);
                 // The commit replies to each sender, also if this one is cancelled.
-                spawn_blocking(move || outbox.commit(file, None));
+                spawn_blocking(move || outbox.append_queued(file));
                 synced.await
             }
         };
         outcome.map_err(|_| self.disk_error("the write was interrupted"))?.map(|()| id)
     }
 
-    /// Waits until the store has all messages, or an attempt to send them has failed.
+    /// Waits until the store has all messages, or another attempt to send them has failed.
     pub(super) async fn drained(&self) {
+        self.state.send_modify(|state| state.error = None);
         // The sender lives as long as `self`.
         let _ = self.state.subscribe().wait_for(|state| state.contents.messages == 0 || state.error.is_some()).await;
     }
@@ -214,14 +219,16 @@ impl Outbox {
         spawn_blocking(read).await.map_err(|error| self.disk_error(error))?
     }
 
+    /// It has a commit of its own, so that a disk without room for new mail cannot keep the outbox from shrinking.
     async fn change(self: &Arc<Self>, change: Change) -> Result<()> {
-        let file = Arc::clone(&self.file).lock_owned().await;
+        let mut file = Arc::clone(&self.file).lock_owned().await;
         let outbox = Arc::clone(self);
-        spawn_blocking(move || outbox.commit(file, Some(change))).await.map_err(|error| self.disk_error(error))?
+        let commit = move || outbox.with_file(&mut file, |file| file.commit(&[], Some(change)));
+        spawn_blocking(commit).await.map_err(|error| self.disk_error(error))?
     }
 
-    /// Commits a change together with the queued mail that fits, and replies to the senders. Blocks.
-    fn commit(&self, mut file: OwnedMutexGuard<Option<OutboxFile>>, change: Option<Change>) -> Result<()> {
+    /// Commits the queued mail that fits, and replies to the senders. Blocks.
+    fn append_queued(&self, mut file: OwnedMutexGuard<Option<OutboxFile>>) {
         let mut used_bytes = self.state.borrow().contents.bytes;
         let mut records = Vec::new();
         let mut replies = Vec::new();
@@ -237,11 +244,10 @@ impl Outbox {
             records.push(record);
             replies.push(reply);
         }
-        let outcome = self.with_file(&mut file, |file| file.commit(&records, change));
+        let outcome = self.with_file(&mut file, |file| file.commit(&records, None));
         for reply in replies {
             let _ = reply.send(outcome.clone());
         }
-        outcome
     }
 
     /// Uses the file, and publishes its contents. Even a read may change them, by reopening the file after a failed commit.

@@ -257,7 +257,7 @@ class EngineRunner(Runner[M], Sender[M], LeaseScope[M, Engine[M]]):
         return state
 
     def _create_state(self) -> None:
-        # Only one of several racing threads can open the outbox. The lock is by process, since a forked child may inherit it held.
+        # Only one of several racing threads can open the outbox. Each process has a lock, since a fork may copy one held.
         with _creation_locks.setdefault(os.getpid(), threading.Lock()):
             if not self._is_runner:
                 native = self._link.connection.engine_runner(self._settings, self._run_settings)

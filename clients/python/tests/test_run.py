@@ -401,7 +401,12 @@ def test_a_refused_message_stays_in_the_outbox_until_its_callback_has_returned(d
         refused, status = refusals.get(timeout=30)
         until(lambda: engine.outbox_status == meshstore.OutboxStatus(0, 0, None, None))
     assert status == waiting
-    assert (refused.id, refused.receiver, refused.content, refused.accepted_at) == (sent.id, b, b"forged", waiting.since)
+    assert (refused.id, refused.receiver, refused.content, refused.accepted_at) == (
+        sent.id,
+        b,
+        b"forged",
+        waiting.since,
+    )
     assert refused.envelope.headers == envelope.headers
     assert "meshstore-forged" in refused.reason
     assert db.engine(name, a).outbox_status is None

@@ -112,8 +112,7 @@ fn refused_messages_go_to_the_program_and_block_no_others() {
 #[test]
 fn a_full_receiver_holds_the_outbox_back_and_refuses_nothing() {
     with_mesh("a-b", async |lab| {
-        let settings =
-            MailboxSettings { max_messages: Some(3), when_full: Some(WhenFull::Refuse), ..Default::default() };
+        let settings = MailboxSettings { max_messages: Some(3), when_full: WhenFull::Refuse, ..Default::default() };
         lab.client.mailbox("inbox").configure(settings).await.unwrap();
         let directory = tempdir().unwrap();
         accept(lab, "a", directory.path(), ["1", "2", "3", "4", "5"]).await;

@@ -312,22 +312,12 @@ impl Change {
                 let topology = writer(session, attribution)?;
                 let changed = match (mesh, dry_run) {
                     (None, true) => {
-                        return print_plan(
-                            session,
-                            &topology,
-                            &topology.plan_rollback(revision).await?,
-                            CutOff::default(),
-                        )
-                        .await;
+                        let plan = topology.plan_rollback(revision).await?;
+                        return print_plan(session, &topology, &plan, CutOff::default()).await;
                     }
                     (Some(mesh), true) => {
-                        return print_plan(
-                            session,
-                            &topology,
-                            &topology.plan_mesh_rollback(&mesh, revision).await?,
-                            CutOff::default(),
-                        )
-                        .await;
+                        let plan = topology.plan_mesh_rollback(&mesh, revision).await?;
+                        return print_plan(session, &topology, &plan, CutOff::default()).await;
                     }
                     (None, false) => topology.rollback(revision).await?,
                     (Some(mesh), false) => topology.rollback_mesh(&mesh, revision).await?,

@@ -9,7 +9,7 @@ use meshstore_client::{
 };
 use serde_json::json;
 
-use super::{address, file, presence, print_plan, render};
+use super::{address, cut_off::CutOff, file, presence, print_plan, render};
 use crate::{
     failure::Failure,
     input::{options::duration, paging::Paging},
@@ -124,7 +124,9 @@ impl Inspect {
                 out.json_text(&format!("{json}\n"))
             }
             Self::History { since, last, paging } => history(session, &topology, since, last, paging).await,
-            Self::Diff { from, to } => print_plan(session, &topology, &topology.diff(from, to).await?).await,
+            Self::Diff { from, to } => {
+                print_plan(session, &topology, &topology.diff(from, to).await?, CutOff::default()).await
+            }
             Self::Converged { mesh, within, revision } => {
                 let nodes = Selector { mesh_id: id_of(&mesh).await?, ..Selector::default() };
                 let convergence = topology.wait_until_applied(nodes.clone(), revision, within).await?;

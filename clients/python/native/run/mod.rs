@@ -321,7 +321,7 @@ impl Runner {
     fn send_through_outbox(&self, mail: &Bound<'_, PyAny>) -> PyResult<Pending> {
         let engine = self.engine()?.clone();
         let mail = Mail::try_from(convert::<v1::Mail>("Mail", mail)?).map_err(errors::to_exception)?;
-        Ok(Pending::new(self.shared.runtime, async move { engine.send_through_outbox(mail).await }))
+        Ok(Pending::new(self.shared.runtime, async move { Ok(engine.send_through_outbox(mail).await?) }))
     }
 
     fn outbox_status(&self) -> PyResult<Option<OutboxFields>> {

@@ -175,7 +175,7 @@ fn a_request_does_not_wait_behind_the_other_mail_of_the_node() {
         let shop = lab.start("shop").await;
         lab.client.mailboxes().commit_mail(vec![Mail::new("shop", "near", "other"); 100]).await.unwrap();
         let mut near = Gated::start(&lab.client, "near", Service::new("billing")).await;
-        near.taken.recv().await.unwrap();
+        drop(near.taken.recv().await.unwrap());
         let work = async {
             sleep(SECOND).await;
             near.permits.add_permits(2);
@@ -212,7 +212,7 @@ fn only_the_engine_of_a_node_gets_the_mail_of_its_services() {
         for _ in 0..2 {
             shop.engine.send(billing(), "").await.unwrap();
         }
-        near.taken.recv().await.unwrap();
+        drop(near.taken.recv().await.unwrap());
         let lease = lab.client.leases().grant(MINUTE).await.unwrap();
         for mailbox in [lab.client.mailbox("near"), lab.client.mailbox("near").with_lease(lease.id())] {
             assert!(mailbox.receive(1, SECOND).await.unwrap().is_empty());
@@ -242,7 +242,7 @@ fn an_instance_needs_its_grant_at_the_start_and_for_as_long_as_it_serves() {
         let large = near.next().await;
         assert_eq!((large.message().content.len(), &*large.message().to), (2 << 20, "near"));
         assert_eq!(shop.engine.request(billing(), "price", MINUTE).await.unwrap().from, "near");
-        near.next().await;
+        drop(near.next().await);
         until("the acknowledgements", async || (lab.health().await.services[0].backlog?.messages == 0).then_some(()))
             .await;
         let directly = restricted.mailbox("services/lab/billing").receive(1, SECOND).await;
@@ -272,13 +272,13 @@ fn a_stalled_instance_is_withheld_while_another_is_healthy_and_returns_by_itself
         assert_eq!(lab.health().await.health, Health::Healthy, "an idle instance is not stalled");
 
         shop.engine.send(billing(), "").await.unwrap();
-        near.taken.recv().await.unwrap();
+        drop(near.taken.recv().await.unwrap());
         until_resolved(&shop, &["far"]).await;
         assert!(lab.node("near").await.services[0].problem.contains("busy or hung"));
         assert_eq!(lab.health().await.health, Health::Degraded);
 
         shop.engine.send(billing(), "").await.unwrap();
-        far.taken.recv().await.unwrap();
+        drop(far.taken.recv().await.unwrap());
         until("both are degraded", async || (lab.health().await.services[0].degraded == 2).then_some(())).await;
         until_resolved(&shop, &["near", "far"]).await;
 
@@ -296,7 +296,7 @@ fn a_stalled_instance_stays_in_use_while_no_path_leads_to_another() {
         let mut near = Gated::start(&lab.client, "near", Service::new("billing")).await;
         advertise(&far, true).await;
         shop.engine.send(billing(), "").await.unwrap();
-        near.taken.recv().await.unwrap();
+        drop(near.taken.recv().await.unwrap());
         until_resolved(&shop, &["far"]).await;
         far.engine.report_link("near", Link::down()).unwrap();
         until_resolved(&shop, &["near"]).await;

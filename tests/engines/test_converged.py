@@ -15,7 +15,7 @@ def test_engines_converge_with_and_without_a_copy_of_the_graph(new_mesh, program
     mesh.drain("b")
     until_equal(mesh.behind, [])
     # No copy of the graph shows this change.
-    mesh.db.topology.modify_mesh(mesh.id(), description="changed")
+    mesh.db.topology.modify_mesh(mesh.id(), mesh_description="changed")
     assert mesh.behind() == []
     c.stop()
     assert mesh.behind() == ["c"]

@@ -49,7 +49,16 @@ class Sidecar:
         self._stack = stack
 
     def command(self, options):
-        return [command(), "--endpoints", self.mesh.cluster.endpoint, "mesh", "up", self.mesh.name, "a", *options.split()]
+        return [
+            command(),
+            "--endpoints",
+            self.mesh.cluster.endpoint,
+            "mesh",
+            "up",
+            self.mesh.name,
+            "a",
+            *options.split(),
+        ]
 
     def start(self, options, **environment):
         log = self._stack.enter_context(self._log.open("w"))

@@ -137,7 +137,7 @@ def test_a_damaged_outbox_fails_the_start(cluster, mesh, program, outbox):
     engine = mesh.launch(program, "a", outbox=outbox)
     engine.do("send inbox precious")
     engine.kill()
-    [file] = outbox.glob("outbox.*")
+    file = max(outbox.iterdir(), key=lambda file: file.stat().st_size)
     file.write_bytes(file.read_bytes().replace(b"precious", b"previous"))
     cluster.heal()
 

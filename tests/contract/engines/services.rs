@@ -229,7 +229,7 @@ fn an_instance_needs_its_grant_at_the_start_and_for_as_long_as_it_serves() {
     with_mesh(LINE, async |lab| {
         let shop = lab.start("shop").await;
         let restricted = lab.restricted_to("near").await;
-        grant(lab, "write messages:s*").await;
+        grant(lab, "write messages:se*").await;
         let engine = restricted.engine(MESH, "near").runner(RunOptions::default()).unwrap();
         engine.advertise(Service::new("billing")).unwrap();
         let refusal = engine.run(async |_| Ok(())).await.unwrap_err();

@@ -180,8 +180,8 @@ impl Outbox {
             outcome = &mut synced => outcome,
             file = Arc::clone(&self.file).lock_owned() => {
                 let outbox = Arc::clone(self);
-                // The commit replies to each sender, also if this one is cancelled.
-                spawn_blocking(move || outbox.append_queued(file));
+                // The commit replies to each sender, also if this one is cancelled. Until it has ended, it keeps the directory locked.
+                let _ = spawn_blocking(move || outbox.append_queued(file)).await;
                 synced.await
             }
         };

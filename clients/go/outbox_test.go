@@ -480,7 +480,7 @@ func TestAnEngineThatLosesItsGrantKeepsItsMail(t *testing.T) {
 	admin := cluster.Client()
 	square(t, admin)
 	setRole := func(grants ...string) {
-		command := []string{"policy", "role", "put", "engine", "write lease", "read topology", "write node-state:a"}
+		command := []string{"policy", "role", "put", "--confirm", "engine", "write lease", "read topology", "write node-state:a"}
 		cluster.Command(append(command, grants...)...)
 	}
 	setRole("write messages:a")

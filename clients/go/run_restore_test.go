@@ -44,7 +44,9 @@ func TestEnginesNoticeARestore(t *testing.T) {
 	site.fill(t, "waiting")
 	Equal(t, len(notices), 0)
 
-	cluster.Restore("monday.backup")
+	cluster.Kill("1")
+	cluster.Command("backup", "restore", "monday.backup", "--config=dev.toml", "--node=1", "--data=node-1", "--set-aside")
+	cluster.Restart("1")
 	Equal(t, Next(t, notices), "running")
 	Equal(t, Must(running.RequestService(ctx, "billing", nil, Patience))(t).From, "c")
 	site.drain(t, client)

@@ -69,29 +69,13 @@ func (c *Cluster) AddLearner() int {
 	c.t.Helper()
 	c.addresses = append(c.addresses, FreeAddress(c.t))
 	id := len(c.addresses)
-	c.serve(id, "--node", strconv.Itoa(id), "--data", fmt.Sprint("node-", id), "--learner", "--join", c.nodes()[0].Peer)
-	return id
-}
-
-// Restore replaces the only node of a cluster by one that is restored from a backup, and has the same client address. It runs outside
-// of `meshstore dev`.
-func (c *Cluster) Restore(backup string) {
-	c.t.Helper()
-	c.Kill("1")
-	node := []string{"--node", "1", "--data", "restored"}
-	c.Command(append([]string{"backup", "restore", backup, "--config=dev.toml"}, node...)...)
-	c.serve(1, node...)
-}
-
-// serve starts a node, and waits until it is ready.
-func (c *Cluster) serve(id int, options ...string) {
-	c.t.Helper()
 	health := FreeAddress(c.t)
 	log := Must(os.Create(c.logFile(id)))(c.t)
 	defer log.Close()
-	process := c.command(append([]string{
-		"serve", "--config=dev.toml", "--client", c.Address(id), "--peer", FreeAddress(c.t), "--http", health,
-	}, options...))
+	process := c.command([]string{
+		"serve", "--config=dev.toml", "--node", strconv.Itoa(id), "--data", fmt.Sprint("node-", id), "--learner",
+		"--join", c.nodes()[0].Peer, "--client", c.Address(id), "--peer", FreeAddress(c.t), "--http", health,
+	})
 	process.Stderr = log
 	exited := Spawn(c.t, process)
 	c.t.Cleanup(func() {
@@ -99,10 +83,10 @@ func (c *Cluster) serve(id int, options ...string) {
 		<-exited
 	})
 	client := http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
-	Eventually(c.t, "the node is ready", func() bool {
+	Eventually(c.t, "the learner is ready", func() bool {
 		select {
 		case <-exited:
-			c.t.Fatal("the node has exited")
+			c.t.Fatal("the learner has exited")
 		default:
 		}
 		response, err := client.Get("http://" + health + "/readyz")
@@ -112,6 +96,7 @@ func (c *Cluster) serve(id int, options ...string) {
 		response.Body.Close()
 		return response.StatusCode == http.StatusOK
 	})
+	return id
 }
 
 // Reload tells the nodes to read their tokens again, and does not wait for that.

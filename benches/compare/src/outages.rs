@@ -21,6 +21,7 @@ use meshstore::{
         Delivery,
         mailbox::Recipient,
         run::{EngineOptions, EngineRunner, HandlerError, RunStatus, Service, StopReason},
+        topology::{NodeChange, Selector},
     },
     testing::Cluster,
 };
@@ -39,8 +40,6 @@ use crate::{
 const RECOVERY_TARGET: Duration = Duration::from_secs(30);
 const REQUEST_TARGET: f64 = 5.0;
 const PATIENCE: Duration = Duration::from_secs(180);
-/// One in this many engines has a cache file, and therefore a copy of the graph and the services.
-const ENGINES_PER_CACHE: usize = 100;
 const START_INTERVAL: Duration = Duration::from_millis(10);
 const LATENCY_SAMPLES: usize = 2_000;
 /// The number of writers that saturate the store, for each size of values.
@@ -50,6 +49,7 @@ const WRITERS_PER_CLIENT: u64 = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Phase {
     Requests,
+    Converge,
     Killed,
     CutOff,
     Overload,
@@ -61,11 +61,14 @@ pub struct Outages {
     /// Number of engines
     #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u32).range(100..))]
     engines: u32,
+    /// One in this many engines has a cache file, and therefore a copy of the graph and the services
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
+    engines_per_cache: u32,
     /// Duration of each outage; the overload lasts twice as long
     #[arg(long, default_value_t = 300)]
     seconds: u64,
     /// The phases to run
-    #[arg(long, value_delimiter = ',', default_value = "requests,killed,cut-off,overload")]
+    #[arg(long, value_delimiter = ',', default_value = "requests,converge,killed,cut-off,overload")]
     only: Vec<Phase>,
 }
 
@@ -93,16 +96,18 @@ pub async fn run(shared: &Shared, plan: &Outages) -> Result<()> {
     let mut mesh = Mesh { home: home.path().into(), cluster, admin, engines: Vec::new(), runs: JoinSet::new() };
     let outage = Duration::from_secs(plan.seconds);
     let mut text = format!(
-        "# Outages\n\n`{}`\n\n{}\n\n{} running engines, each with its own client, and three nodes. One in {ENGINES_PER_CACHE} has a cache file.\n\n| | measured | target |\n|---|---|---|\n",
+        "# Outages\n\n`{}`\n\n{}\n\n{} running engines, each with its own client, and three nodes. One in {} has a cache file.\n\n| | measured | target |\n|---|---|---|\n",
         report::command(),
         report::machine(),
-        plan.engines
+        plan.engines,
+        plan.engines_per_cache
     );
     let mut is_met = true;
     for phase in &plan.only {
-        mesh.grow_to(if *phase == Phase::Requests { 2 } else { plan.engines }).await?;
+        mesh.grow_to(if *phase == Phase::Requests { 2 } else { plan.engines }, plan.engines_per_cache).await?;
         let finding = match phase {
             Phase::Requests => mesh.requests().await?,
+            Phase::Converge => mesh.converge().await?,
             Phase::Killed => mesh.outage("all nodes are killed", &["kill", "all"], outage).await?,
             Phase::CutOff => mesh.outage("the engines are cut off", &["partition", "clients", "all"], outage).await?,
             Phase::Overload => mesh.overload(2 * outage).await?,
@@ -133,12 +138,12 @@ fn service(number: usize) -> String {
 }
 
 impl Mesh {
-    async fn grow_to(&mut self, count: u32) -> Result<()> {
+    async fn grow_to(&mut self, count: u32, engines_per_cache: u32) -> Result<()> {
         let endpoints = self.cluster.endpoints();
         for number in self.engines.len()..count as usize {
             let client = Client::builder().endpoints(&endpoints).connect_lazy()?;
             let mut options = EngineOptions::default();
-            if (number + 1) % ENGINES_PER_CACHE == 0 {
+            if (number + 1).is_multiple_of(engines_per_cache as usize) {
                 options = options.cache(self.home.join(format!("{number}.graph")));
             }
             let engine = client.engine(MESH, name(number.try_into()?)).runner(options)?;
@@ -194,6 +199,23 @@ impl Mesh {
             what: format!("a request to a service, with {} engines running", self.engines.len()),
             measured: format!("median {request:.2} ms, {:.1}× a put ({put:.2} ms)", request / put),
             is_met: request / put <= REQUEST_TARGET,
+        })
+    }
+
+    /// The time from a change of the topology until all engines have applied it.
+    async fn converge(&self) -> Result<Finding> {
+        let topology = self.admin.topology();
+        let node = topology.node_by_name(&name(0)).await?.value;
+        let all = Selector { mesh_id: node.mesh_id.clone(), ..Selector::default() };
+        let has_started = topology.wait_until_applied(all.clone(), 0, PATIENCE).await?.converged;
+        let began = Instant::now();
+        let change = NodeChange { ip_address: Some("10.9.9.9".into()), ..NodeChange::default() };
+        topology.modify_node(&node.mesh_id, &node.id, change).await?;
+        let has_converged = topology.wait_until_applied(all, 0, PATIENCE).await?.converged;
+        Ok(Finding {
+            what: "a node's address changes".into(),
+            measured: format!("all engines have applied it after {:.1?}", began.elapsed()),
+            is_met: has_started && has_converged && began.elapsed() <= RECOVERY_TARGET,
         })
     }
 

@@ -98,7 +98,7 @@ def test_a_failing_check_withdraws_only_its_instance_until_it_passes(sidecar, we
     sidecar.expect([80, 81], "web:80 is ready")
     until_equal(lambda: caller.do("resolve web"), "a=127.0.1.1:80/ a=127.0.1.1:81/v2")
     web.status = 503
-    sidecar.expect([81], f"web:80 is not ready: {web.url}/health?deep=1: HTTP status 503 Service Unavailable")
+    sidecar.expect([81], f"web:80 is not ready: {web.url}/health: HTTP status 503 Service Unavailable")
     until_equal(lambda: caller.do("resolve web"), "a=127.0.1.1:81/v2")
     assert sidecar.mesh.behind() == []
 

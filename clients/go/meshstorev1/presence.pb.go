@@ -93,7 +93,8 @@ const (
 	// Present nodes that the configuration connects are separated by absent nodes, links that are down, or drained nodes and
 	// routes. Route direction is ignored, and an unreported link does not separate nodes.
 	ShowMeshHealthResponse_SPLIT ShowMeshHealthResponse_Health = 3
-	// A node that is not drained is absent, a link that is not drained is reported as down, or an instance has a `problem`.
+	// A node that is not drained is absent, a link that is not drained is reported as down, an instance has a `problem`, or mail
+	// waits for a service without a ready instance.
 	ShowMeshHealthResponse_DEGRADED ShowMeshHealthResponse_Health = 4
 	ShowMeshHealthResponse_HEALTHY  ShowMeshHealthResponse_Health = 5
 )

@@ -24,9 +24,9 @@ type PresenceClient interface {
 	// successor: FAILED_PRECONDITION with the reason FENCED if another process has joined since `previous_token`, or, if there is no
 	// such token, if the present process started more than 2 seconds after this one.
 	StartEngine(ctx context.Context, in *StartEngineRequest, opts ...grpc.CallOption) (*JoinPresenceResponse, error)
-	// Replaces the services of a node. They end with its presence. Each needs `write messages:services/NAME`, also in
-	// StartEngine. FENCED as for ReportLinks. FAILED_PRECONDITION unless the node has
-	// joined with StartEngine.
+	// Replaces the services of a node. They end with its presence. Each new one needs `write messages:services/NAME`, as do those of a
+	// process's first StartEngine. Any other without that grant gets a `problem`. FENCED as for ReportLinks. FAILED_PRECONDITION unless
+	// the node has joined with StartEngine.
 	Advertise(ctx context.Context, in *AdvertiseRequest, opts ...grpc.CallOption) (*WriteResponse, error)
 	// Reports the state of a node's links. Earlier reports about peers that are not listed are kept.
 	//
@@ -203,9 +203,9 @@ type PresenceServer interface {
 	// successor: FAILED_PRECONDITION with the reason FENCED if another process has joined since `previous_token`, or, if there is no
 	// such token, if the present process started more than 2 seconds after this one.
 	StartEngine(context.Context, *StartEngineRequest) (*JoinPresenceResponse, error)
-	// Replaces the services of a node. They end with its presence. Each needs `write messages:services/NAME`, also in
-	// StartEngine. FENCED as for ReportLinks. FAILED_PRECONDITION unless the node has
-	// joined with StartEngine.
+	// Replaces the services of a node. They end with its presence. Each new one needs `write messages:services/NAME`, as do those of a
+	// process's first StartEngine. Any other without that grant gets a `problem`. FENCED as for ReportLinks. FAILED_PRECONDITION unless
+	// the node has joined with StartEngine.
 	Advertise(context.Context, *AdvertiseRequest) (*WriteResponse, error)
 	// Reports the state of a node's links. Earlier reports about peers that are not listed are kept.
 	//

@@ -139,6 +139,9 @@ class EngineRunner(Runner[M], Sender[M], LeaseScope[M, Engine[M]]):
         """The name of the node in its mesh."""
         self._claim_time = claim_time
         self._engine_options = options
+        if "outbox" not in options:
+            for option in options.keys() & {"outbox_limit", "on_refused"}:
+                raise invalid(option, "has no effect without outbox=")
         limit = options.get("outbox_limit")
         self._settings = EngineSettings(
             mesh=mesh,
@@ -261,6 +264,7 @@ class EngineRunner(Runner[M], Sender[M], LeaseScope[M, Engine[M]]):
         with _creation_locks.setdefault(os.getpid(), threading.Lock()):
             if not self._is_runner:
                 native = self._link.connection.engine_runner(self._settings, self._run_settings)
+                self._link.resources.runners.add(native)
                 graph = SharedGraph(self.name, native.follow_graph)
                 vars(self)["_run_state"] = _RunState(self._link.pin(), native, graph)
 

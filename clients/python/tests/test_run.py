@@ -412,6 +412,17 @@ def test_a_refused_message_stays_in_the_outbox_until_its_callback_has_returned(d
     assert db.engine(name, a).outbox_status is None
 
 
+def test_closing_the_client_releases_the_outbox_of_an_engine_that_never_ran(db, cluster, name, line, tmp_path):
+    with cluster.connect() as other:
+        first = other.engine(name, line[0], outbox=tmp_path)
+        first.send(line[1], "kept")
+    assert db.engine(name, line[0], outbox=tmp_path).outbox_status.messages == 1
+    with pytest.raises(meshstore.Error):
+        first.send(line[1], "late")
+    with pytest.raises(meshstore.InvalidArgument, match="without outbox"):
+        db.engine(name, line[0], outbox_limit=100)
+
+
 def test_a_full_outbox_has_its_own_cause(db, name, line, tmp_path):
     with pytest.raises(meshstore.QuotaExceeded) as full:
         db.engine(name, line[0], outbox=tmp_path, outbox_limit=100).send(line[1], "x" * 100)

@@ -6,11 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use meshstore_api::{
     Result,
-    model::{
-        millis,
-        service::{self, Service},
-        transaction::Compare,
-    },
+    model::{millis, service::Service, transaction::Compare},
 };
 use meshstore_core::{
     View,
@@ -92,15 +88,10 @@ impl<C: Consumers> Degradation<C> {
     /// The problems of an engine's services, without regard to other instances.
     fn own_problems(&self, view: &View, advertiser: &Advertiser, wall_ms: u64) -> Result<BTreeMap<String, Problem>> {
         let engine = &advertiser.engine;
-        let is_stalled = engine.has_handler && self.is_stalled(view, advertiser, wall_ms)?;
-        let mut problems = BTreeMap::new();
-        for Service { name, .. } in engine.offered() {
-            if let Some(holder) = &engine.advertiser
-                && !holder.may(view, &service::rule(&name))?
-            {
-                problems.insert(name, Problem::Denied);
-            } else if is_stalled {
-                problems.insert(name, Problem::Stalled);
+        let mut problems = engine.denials(view)?;
+        if engine.has_handler && self.is_stalled(view, advertiser, wall_ms)? {
+            for Service { name, .. } in engine.offered() {
+                problems.entry(name).or_insert(Problem::Stalled);
             }
         }
         Ok(problems)

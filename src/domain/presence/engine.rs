@@ -125,7 +125,7 @@ impl StoredEngine {
     }
 
     /// This engine with other services. Errors: `InvalidArgument`.
-    fn advertising(mut self, services: &[Service], advertiser: Option<&Holder>) -> Result<Self> {
+    fn advertising(mut self, view: &View, services: &[Service], advertiser: Option<&Holder>) -> Result<Self> {
         service::check(services)?;
         let convert = |Service { name, port, tags, ready, .. }| StoredService { name, port, tags, ready };
         self.services = services.iter().cloned().map(convert).collect();
@@ -134,7 +134,20 @@ impl StoredEngine {
         self.problems.retain(|name, problem| {
             *problem != Problem::Denied && services.iter().any(|service| service.name == *name)
         });
+        self.problems.extend(self.denials(view)?);
         Ok(self)
+    }
+
+    /// The problems of the services whose grants the advertiser lacks.
+    pub(super) fn denials(&self, view: &View) -> Result<BTreeMap<String, Problem>> {
+        let mut denials = BTreeMap::new();
+        let Some(advertiser) = &self.advertiser else { return Ok(denials) };
+        for Service { name, .. } in self.offered() {
+            if !advertiser.may(view, &service::rule(&name))? {
+                denials.insert(name, Problem::Denied);
+            }
+        }
+        Ok(denials)
     }
 
     pub(super) fn put(&self, node_id: &str) -> Operation {
@@ -202,7 +215,7 @@ impl Start {
         let Self { has_handler, assumes_links, process, .. } = *self;
         let engine =
             StoredEngine { mesh_id: node.mesh_id.clone(), has_handler, assumes_links, ..StoredEngine::default() };
-        let mut records = vec![engine.advertising(&self.services, self.advertiser.as_ref())?.put(&node.id)];
+        let mut records = vec![engine.advertising(view, &self.services, self.advertiser.as_ref())?.put(&node.id)];
         let reports = self.reports(view, node)?;
         if !reports.is_empty() {
             records.push(links::put(view, node, reports)?);
@@ -265,7 +278,7 @@ pub fn advertise(view: &View, reporter: &Reporter, services: &[Service], adverti
     let presence = super::find(view, &node.id)?.ok_or_else(|| reporter.not_present())?;
     let refusal = || Error::Refused(format!("node {} cannot advertise services: join it with StartEngine", node.name));
     let engine = StoredEngine::read(view, &node.id)?.ok_or_else(refusal)?;
-    let put = engine.advertising(services, advertiser)?.put(&node.id);
+    let put = engine.advertising(view, services, advertiser)?.put(&node.id);
     Ok(Write::guarded(vec![super::guard(&node.id, presence.token)], vec![put]))
 }
 
@@ -322,6 +335,12 @@ impl EngineChanges {
 pub fn has_handler(view: &View, address: &str) -> Result<bool> {
     let Some(node) = read::node_at(view, address)? else { return Ok(false) };
     Ok(StoredEngine::read(view, &node.value.id)?.is_some_and(|engine| engine.has_handler))
+}
+
+/// The services that the engine at an address advertises.
+pub fn services_at(view: &View, address: &str) -> Result<Vec<Service>> {
+    let Some(node) = read::node_at(view, address)? else { return Ok(Vec::new()) };
+    Ok(StoredEngine::read(view, &node.value.id)?.map(|engine| engine.services()).unwrap_or_default())
 }
 
 /// Whether a running engine, or a process without a handler, keeps this node present.

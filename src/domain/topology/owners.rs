@@ -239,7 +239,7 @@ pub(crate) fn destination(view: &View, mailbox: &str, stored: &str) -> Result<Op
 pub fn receiver(view: &View, write: &mut Write, mesh: &str, sender: &str, name: &str) -> Result<String> {
     let is_in_mesh = !mesh.is_empty() && !name.is_empty() && request_of(name).is_none();
     let Some(mesh) = (if is_in_mesh { mesh_of(view, sender, mesh)? } else { None }) else {
-        return Ok(address_for(view, name)?.unwrap_or_else(|| name.into()));
+        return address_for(view, name)?.map_or_else(|| unowned(view, name), Ok);
     };
     if let Some(service) = service_named(view, name)? {
         return Ok(service);
@@ -266,6 +266,14 @@ pub fn receiver(view: &View, write: &mut Write, mesh: &str, sender: &str, name: 
     let guard = Compare::unchanged_since(item::SCOPE, view.revision());
     if !write.guards.contains(&guard) {
         write.guards.push(guard);
+    }
+    unowned(view, name)
+}
+
+/// A name that is its own address. Errors: `InvalidArgument` if it is a mistyped name of a service, whose mail nobody would get.
+fn unowned(view: &View, name: &str) -> Result<String> {
+    if name.starts_with(service::PREFIX) && Selector::of_mailbox(name).is_none() && named(view, name)?.is_none() {
+        return Err(Error::invalid("to", name, "must be services/MESH/NAME, with an existing mesh and a valid name"));
     }
     Ok(name.into())
 }

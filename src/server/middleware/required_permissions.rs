@@ -253,22 +253,9 @@ fn joining_rules(node: &str) -> [Rule; 2] {
     [rule(Permission::Write, Surface::NodeState, node), renewing]
 }
 
-fn advertising_rules(services: &[v1::ServiceInfo]) -> impl Iterator<Item = Rule> {
-    services.iter().map(|service| meshstore_api::model::service::rule(&service.name))
-}
-
-needs!(|request, _access| joining_rules(&request.node).into(); JoinPresenceRequest);
-needs! {
-    |request, _access| joining_rules(&request.node).into_iter().chain(advertising_rules(&request.services)).collect();
-    StartEngineRequest
-}
-needs! {
-    |request, _access| {
-        let reporting = rule(Permission::Write, Surface::NodeState, &request.node);
-        [reporting].into_iter().chain(advertising_rules(&request.services)).collect()
-    };
-    AdvertiseRequest
-}
+// The handlers require the rules for services, which depend on what the engine has advertised before.
+needs!(|request, _access| joining_rules(&request.node).into(); JoinPresenceRequest StartEngineRequest);
+needs!(|request, _access| vec![rule(Permission::Write, Surface::NodeState, &request.node)]; AdvertiseRequest);
 
 // The Raft log contains writes of all surfaces.
 needs! {

@@ -14,6 +14,7 @@ use meshstore_api::{
         lease::Fence,
         policy::{Resource, Rule, Surface},
         presence::fence,
+        service::{self, Service},
         topology::{self, ItemKind},
     },
     proto::{
@@ -87,6 +88,18 @@ impl Presence {
         call.permit.as_ref().and_then(Permit::holder).filter(|_| mailbox::now(&self.node).is_upgraded)
     }
 
+    /// Requires the grants for services, except for those that the engine merely `keeps`. If their grants are gone, they are marked as
+    /// denied instead, so that it can still rejoin and change the others. Errors: `PermissionDenied`.
+    async fn require_grants(&self, call: &mut Call, services: &[Service], keeps: impl Fn(&str) -> bool) -> Result<()> {
+        let can_mark = self.advertiser(call).is_some();
+        for Service { name, .. } in services {
+            if !(can_mark && keeps(name)) {
+                call.require(service::rule(name)).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Registers a node as present. `join` builds the write, given the id of a new lease.
     async fn admit(
         &self,
@@ -153,7 +166,7 @@ impl handlers::Presence for Presence {
         let running_ms = std::mem::take(&mut request.message.running_ms);
         let started_at_ms = self.node.wall_ms().saturating_sub(running_ms);
         let name = request.message.node.clone();
-        let (call, request) = Call::open_addressed(&self.node, request).await?;
+        let (mut call, request) = Call::open_addressed(&self.node, request).await?;
         let ttl_ms = if request.ttl_ms == 0 { limits::PRESENCE_TTL_DEFAULT_MS } else { request.ttl_ms };
         let start = Start {
             join: Join { mesh: request.mesh, node: request.node, name, ttl_ms, state_json: request.state_json },
@@ -167,16 +180,21 @@ impl handlers::Presence for Presence {
             services: list::try_convert("services", request.services)?,
             advertiser: self.advertiser(&call),
         };
+        service::check(&start.services)?;
+        self.require_grants(&mut call, &start.services, |_| start.previous_token > 0).await?;
         let principal = call.principal.clone();
         let join = |view: &View, lease_id| start.decide(view, &principal, lease_id, self.node.wall_ms());
         self.admit(call, request.attempt, &start.join, join).await
     }
 
     async fn advertise(self: Arc<Self>, request: Request<v1::AdvertiseRequest>) -> RpcResult<v1::WriteResponse> {
-        let (call, v1::AdvertiseRequest { attempt, node, token, services }) =
+        let (mut call, v1::AdvertiseRequest { attempt, node, token, services }) =
             Call::open_addressed(&self.node, request).await?;
         let reporter = Reporter { node, token };
-        let services = list::try_convert("services", services)?;
+        let services: Vec<Service> = list::try_convert("services", services)?;
+        service::check(&services)?;
+        let before = engine::services_at(&self.node.local_view()?, &reporter.node)?;
+        self.require_grants(&mut call, &services, |name| before.iter().any(|service| service.name == name)).await?;
         let advertiser = self.advertiser(&call);
         let advertise = |view: &View| engine::advertise(view, &reporter, &services, advertiser.as_ref());
         let response = call.change(&self.node, attempt, advertise).await;

@@ -117,6 +117,9 @@ fn mail_waits_for_an_instance_and_names_that_as_its_receiver() {
         }
         let [service] = lab.health().await.services.try_into().unwrap();
         assert_eq!((&*service.name, service.instances, service.backlog.unwrap().messages), ("billing", 0, 1));
+        for mistyped in ["services/typo/billing", "services/lab/Billing", "services/billing"] {
+            assert!(matches!(shop.engine.send(mistyped, "").await, Err(Error::InvalidArgument { .. })), "{mistyped}");
+        }
         let waiting = lab.client.mailbox("services/lab/billing").status().await.unwrap();
         assert_eq!((waiting.mailbox, waiting.ready), (service.address, 1));
 
@@ -195,6 +198,7 @@ fn a_tag_selects_instances_and_mail_for_it_waits_for_one() {
         let refusal = shop.engine.request(tagged.clone(), "", MINUTE).await.unwrap_err();
         assert!(refusal.to_string().contains("service not found: v2.billing"), "{refusal}");
         shop.engine.send(tagged.clone(), "waits").await.unwrap();
+        assert_eq!(lab.health().await.health, Health::Degraded);
 
         far.engine.advertise(Service::new("billing").tag("v2")).unwrap();
         let delivery = far.next().await;
@@ -255,6 +259,16 @@ fn an_instance_needs_its_grant_at_the_start_and_for_as_long_as_it_serves() {
         assert!(lab.node("near").await.services[0].problem.contains(GRANT));
         assert!(matches!(shop.engine.request(billing(), "", MINUTE).await, Err(Error::NotFound { .. })));
         assert_eq!(near.handled.len(), 0);
+
+        // The engine can still change its other services, and rejoin.
+        grant(lab, "write messages:services/search").await;
+        near.engine.advertise(Service::new("search")).unwrap();
+        near.engine.ready().await.unwrap();
+        let lease = near.engine.presence().await.unwrap().lease;
+        lab.client.leases().revoke(lease).await.unwrap();
+        until("it rejoins", async || (near.engine.presence().await.unwrap().lease != lease).then_some(())).await;
+        let services = lab.node("near").await.services;
+        assert_eq!(Vec::from_iter(services.iter().map(|service| service.ready)), [false, true]);
 
         grant(lab, GRANT).await;
         assert_eq!(near.next().await.message().content, "secret");

@@ -258,11 +258,14 @@ impl Runner {
     /// Stops the run, and waits for its end.
     fn close(&self) -> PyResult<Pending> {
         self.stop()?;
-        let has_started = self.has_started.load(Relaxed);
+        // Only a run releases the outbox. This one ends at once.
+        if !self.has_started.load(Relaxed) {
+            self.start()?;
+        }
         let mut status = self.shared.get()?.runner.watch_status();
         Ok(Pending::new(self.shared.runtime, async move {
             // An error means that the runner is gone.
-            let _ = status.wait_for(|status| !has_started || matches!(status, RunStatus::Ended(_))).await;
+            let _ = status.wait_for(|status| matches!(status, RunStatus::Ended(_))).await;
             Ok(())
         }))
     }

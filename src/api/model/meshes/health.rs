@@ -19,7 +19,7 @@ pub enum Health {
     Down,
     /// Some present nodes cannot reach each other.
     Split,
-    /// A node is absent, a link is down, or an instance of a service is degraded.
+    /// A node is absent, a link is down, an instance of a service is degraded, or mail waits for a service without one.
     Degraded,
     /// None of the above.
     Healthy,
@@ -123,6 +123,13 @@ pub struct ServiceHealth {
     pub backlog: Option<Backlog>,
 }
 
+impl ServiceHealth {
+    /// Whether mail waits for it, and no instance is ready.
+    pub fn is_unserved(&self) -> bool {
+        self.ready == 0 && self.backlog.is_some_and(|backlog| backlog.messages > 0)
+    }
+}
+
 /// What is observed about a mesh.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MeshHealth {
@@ -173,7 +180,7 @@ impl MeshHealth {
             Health::Split
         } else if links_down > 0
             || nodes.iter().any(|node| node.state != NodeState::Present && !node.drained)
-            || services.iter().any(|service| service.degraded > 0)
+            || services.iter().any(|service| service.degraded > 0 || service.is_unserved())
         {
             Health::Degraded
         } else {

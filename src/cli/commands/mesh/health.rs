@@ -198,7 +198,7 @@ fn services_table(status: &MeshStatus) -> String {
     lines.join("\n")
 }
 
-fn summary(MeshHealth { health, partitions, links_down, nodes, .. }: &MeshHealth) -> String {
+fn summary(MeshHealth { health, partitions, links_down, nodes, services }: &MeshHealth) -> String {
     let present = nodes.iter().filter(|node| node.state == NodeState::Present).count();
     let mut text = format!("health: {} ({present} of {} nodes present", health.name(), nodes.len());
     if *health == Health::Split {
@@ -210,6 +210,9 @@ fn summary(MeshHealth { health, partitions, links_down, nodes, .. }: &MeshHealth
     let degraded = nodes.iter().flat_map(|node| &node.services).filter(|service| !service.problem.is_empty()).count();
     if degraded > 0 {
         text += &format!(", {degraded} {} degraded", if degraded == 1 { "instance" } else { "instances" });
+    }
+    for ServiceHealth { name, .. } in services.iter().filter(|service| service.is_unserved()) {
+        text += &format!(", no instance for {}", output::cell(name));
     }
     text + ")"
 }

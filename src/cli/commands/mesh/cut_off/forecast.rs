@@ -33,15 +33,22 @@ impl Observed {
         let removed = &present_nodes(before) - &remaining;
         let separated = separated_nodes(before, &after, &remaining);
         let nodes = removed.union(&separated).map(|name| (*name).to_owned()).collect();
-        let services = &self.usable_services(before, &BTreeSet::new()) - &self.usable_services(&after, &nodes);
+        let lost = &self.usable_services(before, &BTreeSet::new()) - &self.usable_services(&after, &nodes);
+        // A service that is lost as a whole is named without its tags.
+        let is_implied = |selector: &str| selector.rsplit_once('.').is_some_and(|(_, name)| lost.contains(name));
+        let services = lost.iter().filter(|selector| !is_implied(selector)).cloned().collect();
         CutOff { nodes, services }
     }
 
-    /// The services that have a ready instance on a node that is neither drained nor cut off.
+    /// Each `NAME` and `TAG.NAME` that has a ready instance on a node that is neither drained nor cut off.
     fn usable_services(&self, graph: &Graph, cut_off: &BTreeSet<String>) -> BTreeSet<String> {
         let nodes = graph.nodes.values().filter(|node| node.status != DRAINED && !cut_off.contains(&node.name));
         let instances = nodes.filter_map(|node| self.services.get(&node.id)).flatten();
-        instances.filter(|service| service.ready).map(|service| service.name.clone()).collect()
+        instances
+            .filter(|service| service.ready)
+            .flat_map(Service::selectors)
+            .map(|selector| selector.to_string())
+            .collect()
     }
 }
 
@@ -225,6 +232,8 @@ mod tests {
             assert_eq!(Vec::from_iter(chain.cut_off_by(&[edit]).services), ["shop"]);
         }
         assert!(chain.cut_off_by(&[drain("a")]).services.is_empty());
+        chain.services.insert("a".into(), vec![Service::new("dns").tag("v2"), Service::new("web").tag("v2")]);
+        assert_eq!(Vec::from_iter(chain.cut_off_by(&[drain("a")]).services), ["v2.dns", "web"]);
     }
 
     proptest! {

@@ -63,7 +63,10 @@ impl Probe {
 
 impl fmt::Display for Probe {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.url.fmt(f)
+        // A query may hold a token.
+        let mut url = self.url.clone();
+        url.set_query(None);
+        url.fmt(f)
     }
 }
 

@@ -20,7 +20,7 @@ use meshstore_api::{
     Error, Result,
     error::Cause,
     limits,
-    model::{mail::Mail, millis},
+    model::{mail::Mail, millis, service::Selector},
 };
 use tokio::{
     sync::{self, OwnedMutexGuard, oneshot, watch},
@@ -285,6 +285,9 @@ fn check(Mail { message, service, forwards, .. }: &Mail) -> Result<()> {
     }
     if message.to.is_empty() && service.is_empty() && message.envelope.subject.is_empty() {
         return Err(Error::invalid("to", "", "must name a receiver, a service or a subject"));
+    }
+    if !service.is_empty() {
+        Selector::parse(service)?;
     }
     if !forwards.is_empty() {
         return Err(Error::invalid("forwards", forwards, "must be empty, since an outbox acknowledges nothing"));

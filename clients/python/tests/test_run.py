@@ -412,8 +412,8 @@ def test_a_refused_message_stays_in_the_outbox_until_its_callback_has_returned(d
     assert db.engine(name, a).outbox_status is None
 
 
-def test_closing_the_client_releases_the_outbox_of_an_engine_that_never_ran(db, cluster, name, line, tmp_path):
-    with cluster.connect() as other:
+def test_closing_the_client_releases_the_outbox_of_an_engine_that_never_ran(db, node, name, line, tmp_path):
+    with node.connect() as other:
         first = other.engine(name, line[0], outbox=tmp_path)
         first.send(line[1], "kept")
     assert db.engine(name, line[0], outbox=tmp_path).outbox_status.messages == 1

@@ -356,20 +356,20 @@ pub fn reference(node_id: &str) -> Reference {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::Pairs;
 
     #[test]
     fn an_engine_has_exactly_these_bytes() {
         let engine = StoredEngine { mesh_id: "m".into(), has_handler: true, ..StoredEngine::default() };
         let services = [Service::new("s").port(80).tag("t")];
-        let Operation::Put { key, put } = engine.clone().advertising(&services, None).unwrap().put("n") else {
-            panic!()
-        };
+        let engine = engine.advertising(&Pairs::default().view(1), &services, None).unwrap();
+        let Operation::Put { key, put } = engine.put("n") else { panic!() };
         assert_eq!(key.as_bytes().as_ref(), b"\x59\0\0\0\0n");
         assert_eq!(put.value.as_ref(), b"\x01m\x01\0\x01\x01s\x50\x01\x01t\x01");
 
         let holder = Holder::new(&"person/a".parse().unwrap(), &["r".to_owned()].into());
         let problems = [("s".into(), Problem::Withheld)].into();
-        let detailed = StoredEngine { problems, ..engine }.advertising(&services, Some(&holder)).unwrap();
+        let detailed = StoredEngine { problems, advertiser: Some(holder), ..engine };
         let Operation::Put { put, .. } = detailed.put("n") else { panic!() };
         let expected = b"\xFF\x01m\x01\0\x01\x01s\x50\x01\x01t\x01\x01\x08person/a\x01\x01r\x01\x01s\x01";
         assert_eq!(put.value.as_ref(), expected);

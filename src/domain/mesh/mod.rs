@@ -23,6 +23,6 @@ pub mod node_state;
 pub mod retention;
 pub mod route;
 pub mod state;
-pub(crate) mod table;
+mod table;
 pub mod transaction;
 pub(super) mod watch;

@@ -125,7 +125,7 @@ pub(super) fn json_item(view: &View, key: String, record: Record) -> Result<(Str
 }
 
 /// Decodes a text that was checked when it was written. If it is not UTF-8, the node is broken.
-pub(crate) fn text(view: &View, subject: &str, bytes: Bytes) -> Result<String> {
+pub(super) fn text(view: &View, subject: &str, bytes: Bytes) -> Result<String> {
     String::from_utf8(bytes.into())
         .map_err(|error| view.fault(Fault::bug(format!("a stored {subject} is not UTF-8: {error}"))))
 }

@@ -16,11 +16,11 @@ use meshstore_core::View;
 use super::{
     damping::Flaps,
     engine::StoredEngine,
-    instances,
     last_presence::{End, LastPresence},
     meshes::Mesh,
 };
 use crate::{
+    mesh::mailbox::services::filled_mailboxes,
     mesh::mailbox::status,
     topology::{address, item},
 };
@@ -82,7 +82,7 @@ fn services(view: &View, mesh_id: &str, nodes: &[NodeHealth]) -> Result<Vec<Serv
     for node in nodes {
         node.services.iter().for_each(|service| by_name.entry(&service.name).or_default().push((node, service)));
     }
-    let mut addresses = instances::filled_mailboxes(view, mesh_id)?;
+    let mut addresses = filled_mailboxes(view, mesh_id)?;
     addresses.extend(by_name.keys().map(|name| Selector { name, tag: None }.mailbox(mesh_id)));
     addresses.sort_unstable();
     addresses.dedup();

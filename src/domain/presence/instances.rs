@@ -3,12 +3,9 @@
 //! Mail for a service waits in the service's mailbox, and is claimed there by the receive calls that its instances make for their own
 //! mailboxes. So no message is tied to an instance before its claim, and clients need no second loop.
 
-use std::time::Duration;
-
 use meshstore_api::{
-    Error, Result, limits,
+    Error, Result,
     model::{
-        key::prefix_end,
         kind,
         presence::DRAINED,
         service::{self, Selector},
@@ -20,19 +17,9 @@ use meshstore_store::codec::Kind;
 
 use super::{StoredPresence, engine::StoredEngine};
 use crate::{
-    mesh::{mailbox::send::ServiceLookup, table},
+    mesh::mailbox::send::ServiceLookup,
     topology::{PRESENCES, item, owners},
 };
-
-/// How long a message waits for the instances at each distance, before those at the next may take it.
-const HEAD_START: Duration = Duration::from_millis(25);
-/// Instances beyond this many distances are treated alike.
-const MAX_HEAD_STARTS: u32 = 4;
-
-/// The age at which a message may go to an instance, if others are nearer at this many different distances.
-pub fn head_start(rank: u32) -> Duration {
-    HEAD_START * rank.min(MAX_HEAD_STARTS)
-}
 
 /// The mailbox of the service to which a message is sent. Errors: `InvalidArgument` without a mesh; `NotFound` if there is no such mesh.
 pub fn mailbox_for(view: &View, ServiceLookup { mesh, sender, service, .. }: ServiceLookup<'_>) -> Result<String> {
@@ -68,13 +55,6 @@ pub fn served_by(view: &View, address: &str, lease: u64) -> Result<Option<Vec<St
 
 fn is_drained(view: &View, node_id: &str) -> Result<bool> {
     Ok(matches!(item::read(view, node_id)?, Some(Item::Node(node)) if node.status == DRAINED))
-}
-
-/// The mailboxes of a mesh's services that have messages, up to a page of them.
-pub(crate) fn filled_mailboxes(view: &View, mesh_id: &str) -> Result<Vec<String>> {
-    let prefix = service::mailbox_prefix(mesh_id);
-    let queues = view.queues(prefix.as_bytes(), prefix_end(prefix.as_bytes()).as_deref(), limits::PAGE_MAX)?;
-    queues.into_iter().map(|(name, _)| table::text(view, "mailbox", name)).collect()
 }
 
 /// Whether a principal keeps a node of a mesh present.

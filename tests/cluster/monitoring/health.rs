@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use meshstore::client::topology::{JoinPolicy, MeshChange, Spec};
 use meshstore::{
     client::ReadMode,
     proto::v1::{GetStateRequest, PutStateRequest, mesh_client::MeshClient},
@@ -155,8 +156,13 @@ async fn every_metric_in_the_dashboard_and_the_docs_is_exported() {
         audit.publish("news", "").await.unwrap();
     }
     drop(audit.next().await.unwrap());
+    // A service with mail, but no instance.
+    let open = MeshChange { join: Some(JoinPolicy::Open), ..MeshChange::default() };
+    client.topology().apply(Spec { mesh: "lab".into(), mesh_change: open, ..Spec::default() }, None).await.unwrap();
+    audit.send("services/lab/billing", "").await.unwrap();
     let node = cluster.nodes.iter().find(|node| node.id == leader).unwrap();
     let (_, text) = http_get(&node.http, "/metrics").await.unwrap();
+    assert!(text.contains(r#"meshstore_service_backlog{mesh="lab",service="billing"} 1"#));
     assert!(text.contains(r#"meshstore_queue_discarded_total{mailbox="audit",cause="missed"} 1"#));
     let shown: BTreeSet<&str> = text
         .lines()

@@ -44,6 +44,7 @@ pub mod receive;
 pub mod request;
 pub mod routing;
 pub mod send;
+pub(crate) mod services;
 pub mod settings;
 pub mod settle;
 pub mod status;

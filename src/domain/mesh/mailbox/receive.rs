@@ -26,7 +26,7 @@ use meshstore_core::{View, queue::QueueLengths, view::IndexEntry};
 use super::{
     BATCH_BYTES, MIN_WALL_MS, Now, check_mailbox,
     entry::{self, Deliveries, IndexKey, LOST_CLAIM, QueuedMessage, State},
-    expiry, handover, ordering, settings,
+    expiry, handover, ordering, services, settings,
     settle::release_claimed,
 };
 use crate::{
@@ -35,7 +35,6 @@ use crate::{
     lease,
     list::Range,
     mesh::message::{self, record::MessageRecord},
-    presence::instances,
     topology::owners,
 };
 
@@ -382,11 +381,11 @@ impl Claiming<'_> {
         let Some(rank) = self.rank else { return Ok(None) };
         // A message from the future has arrived by the clock of an earlier leader.
         let age = Duration::from_millis(self.now.wall_ms.checked_sub(message.record.updated_at_ms).unwrap_or(u64::MAX));
-        if age >= instances::head_start(u32::MAX) {
+        if age >= services::head_start(u32::MAX) {
             return Ok(None);
         }
         let sender = MessageRecord::decode(view, &message.key, &message.record)?.from;
-        Ok(instances::head_start(rank(&sender)?).checked_sub(age).filter(|left| !left.is_zero()))
+        Ok(services::head_start(rank(&sender)?).checked_sub(age).filter(|left| !left.is_zero()))
     }
 
     /// The payload of this call's claim on a message.

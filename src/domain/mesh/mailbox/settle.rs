@@ -26,7 +26,7 @@ use super::{
     request,
     routing::{self, Undeliverable},
     send::{Arrivals, Outbox},
-    settings,
+    services, settings,
 };
 use crate::{
     Write,
@@ -36,7 +36,6 @@ use crate::{
         message,
         transaction::{self, locate_error},
     },
-    presence::instances,
     refusal,
     topology::owners,
 };
@@ -236,7 +235,7 @@ pub fn release(view: &View, claims: &Claims, taken_by: Option<Claimant>, now_ms:
         };
         messages.extend(claimed_by(view, &claims.mailbox, selects)?);
         if let Some(node) = owners::at(view, &claims.mailbox)? {
-            for service in instances::filled_mailboxes(view, &node.mesh_id)? {
+            for service in services::filled_mailboxes(view, &node.mesh_id)? {
                 messages.extend(claimed_by(view, &service, selects)?);
             }
         }

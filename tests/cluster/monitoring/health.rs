@@ -3,9 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use meshstore::client::topology::{JoinPolicy, MeshChange, Spec};
 use meshstore::{
-    client::ReadMode,
+    client::{
+        ReadMode,
+        topology::{JoinPolicy, MeshChange, Spec},
+    },
     proto::v1::{GetStateRequest, PutStateRequest, mesh_client::MeshClient},
 };
 use meshstore_test_support::{

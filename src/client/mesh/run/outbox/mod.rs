@@ -166,7 +166,8 @@ impl Outbox {
         let accepted_at_ms = now_ms();
         let message = &mut mail.message;
         if message.id.is_empty() && message.envelope.subject.is_empty() {
-            message.id = format!("{:016x}{:016x}", self.ids.next(), self.ids.next());
+            // It begins with the time, so that the store finds the ids of a batch side by side.
+            message.id = format!("{accepted_at_ms:012x}{:04x}{:016x}", self.ids.next() >> 48, self.ids.next());
         }
         if message.timestamp == 0 {
             message.timestamp = accepted_at_ms.cast_signed();

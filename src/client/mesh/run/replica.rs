@@ -42,8 +42,12 @@ use crate::{
 
 /// The minimum time between two listings of the services.
 const LISTING_INTERVAL: Duration = Duration::from_millis(20);
+/// A listing in which several nodes have changed is followed by an interval for each, up to this many.
+const MAX_LISTING_INTERVALS: usize = 10;
 /// The minimum time between two writes of the cache file.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// How many more seconds a write waits for the graph to stop changing.
+const MAX_SAVE_DELAY_S: u32 = 60;
 /// Above this number of nodes, both intervals grow in proportion: a listing copies all services, and a write copies the whole graph.
 const FEW_NODES: u32 = 100;
 
@@ -320,6 +324,7 @@ impl Replica {
                 }
                 response => response?,
             };
+            let intervals = response.nodes.len().clamp(1, MAX_LISTING_INTERVALS) as u32;
             for node in response.nodes {
                 Arc::make_mut(&mut services).insert(node.node_id.clone(), node.try_into()?);
             }
@@ -329,7 +334,7 @@ impl Replica {
                 listed.send_replace(Some(ServiceListing { services: Arc::clone(&services), at: wall_time() }));
                 request.wait_ms = millis(MAX_POLL_WAIT);
                 // The long poll returns at the first change. Pausing lets a burst of changes arrive as one listing.
-                sleep(self.scaled(LISTING_INTERVAL)).await;
+                sleep(self.scaled(LISTING_INTERVAL) * intervals).await;
             }
         }
     }
@@ -339,7 +344,15 @@ impl Replica {
         let mut latest = self.latest.subscribe();
         while self.cache.is_some() && latest.changed().await.is_ok() {
             self.save().await;
+            let mut revision = self.paths.revision();
             sleep(self.scaled(SAVE_INTERVAL)).await;
+            // While many engines join, each write would be outdated at once.
+            for _ in 0..MAX_SAVE_DELAY_S {
+                if std::mem::replace(&mut revision, self.paths.revision()) == revision {
+                    break;
+                }
+                sleep(Duration::from_secs(1)).await;
+            }
         }
         pending().await
     }

@@ -20,6 +20,12 @@ const (
 	updateInterval = 20 * time.Millisecond
 	// saveInterval is the minimum time between two updates of the cache.
 	saveInterval = time.Second
+	// maxSaveDelay is how much longer an update of the cache waits for the graph to stop changing.
+	maxSaveDelay = time.Minute
+	// maxListingIntervals limits the pause after a listing, which is one interval for each node that has changed.
+	maxListingIntervals = 10
+	// Above fewNodes, the intervals of listings and of the cache grow in proportion, since both copy what all nodes have.
+	fewNodes = 100
 	// servicesWait is how long one call waits for a change of the services.
 	servicesWait = 5 * time.Second
 )
@@ -223,7 +229,8 @@ func (r *replica) followServices(ctx context.Context, meshID string, listings ch
 			case <-ctx.Done():
 			}
 			request.WaitMs = uint64(servicesWait.Milliseconds())
-			sleep(ctx, updateInterval)
+			intervals := clamp(len(response.Nodes), 1, maxListingIntervals)
+			sleep(ctx, services.scaled(updateInterval)*time.Duration(intervals))
 		}
 	}
 }
@@ -234,13 +241,28 @@ func (r *replica) keepCache() {
 	for r.cache.path != "" && life.Err() == nil {
 		_, changed := r.latest.get()
 		if r.save() {
-			sleep(life, saveInterval)
+			r.pauseSaving(life)
 		}
 		select {
 		case <-changed:
 		case <-life.Done():
 		}
 	}
+}
+
+// pauseSaving waits for the interval, and then for a second without a change. While many engines join, each update would be outdated
+// at once.
+func (r *replica) pauseSaving(ctx context.Context) {
+	seen := r.snapshot()
+	sleep(ctx, seen.services.scaled(saveInterval))
+	for began := time.Now(); r.snapshot().graph != seen.graph && time.Since(began) < maxSaveDelay && ctx.Err() == nil; {
+		seen = r.snapshot()
+		sleep(ctx, time.Second)
+	}
+}
+
+func (s servicesByNode) scaled(interval time.Duration) time.Duration {
+	return interval * time.Duration(clamp(len(s), fewNodes, math.MaxInt32)) / fewNodes
 }
 
 // save updates the cache, if there is one and it is out of date. It reports whether it attempted that.

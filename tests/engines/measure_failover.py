@@ -126,7 +126,7 @@ def measure(cluster: Cluster, caller: meshstore.EngineRunner, rounds: int) -> bo
         report("is killed", [fail_nearest(Instance.kill) for _ in range(rounds)], DEFAULT_TTL + 1),
         # The request on which the handler hangs times out.
         report("hangs", [fail_nearest(Instance.hang) for _ in range(rounds)], 2, failures_per_round=1),
-        report("and both others restart in turn", [observe(caller, restart_all) for _ in range(rounds)], 0.2),
+        report("and both others restart in turn", [observe(caller, restart_all) for _ in range(rounds)], 2),
     ]
     return all(are_met)
 

@@ -22,7 +22,9 @@ func TestAnEngineWithAGraphConvergesOnlyWhenItHasTheChange(t *testing.T) {
 	applied := func() *pb.AppliedInfo {
 		return Must(pb.NewTopologyClient(client).ShowApplied(ctx, request))(t).Nodes[0]
 	}
-	Eventually(t, "the engine has reported", func() bool { return applied().ReportedAtMs != 0 && applied().Revision >= revision })
+	// Until its first report the engine has no graph, and counts as current since its join.
+	joinedAtMs := Must(pb.NewPresenceClient(client).Show(ctx, &pb.ShowPresenceRequest{Node: "a"}))(t).Presence.SinceMs
+	Eventually(t, "the engine has reported", func() bool { return applied().ReportedAtMs > joinedAtMs && applied().Revision >= revision })
 
 	proxies[0].Cut()
 	revision = ApplyMesh(t, client, MeshSpec("mesh", []string{"a", "b", "c", "d"}, Route("a", "d", 1)))

@@ -42,7 +42,7 @@ use crate::{
 
 /// The minimum time between two listings of the services.
 const LISTING_INTERVAL: Duration = Duration::from_millis(20);
-/// A listing in which several nodes have changed is followed by an interval for each, up to this many.
+/// The pause after a listing is one interval for each node that has changed, but at most this many.
 const MAX_LISTING_INTERVALS: usize = 10;
 /// The minimum time between two writes of the cache file.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -333,7 +333,8 @@ impl Replica {
             if response.until_revision == expected("header", response.header)?.revision {
                 listed.send_replace(Some(ServiceListing { services: Arc::clone(&services), at: wall_time() }));
                 request.wait_ms = millis(MAX_POLL_WAIT);
-                // The long poll returns at the first change. Pausing lets a burst of changes arrive as one listing.
+                // The long poll returns at the first change. Pausing lets a burst of changes arrive as one listing. Many changed
+                // nodes are a sign of a larger burst, so they lengthen the pause.
                 sleep(self.scaled(LISTING_INTERVAL) * intervals).await;
             }
         }
@@ -346,7 +347,7 @@ impl Replica {
             self.save().await;
             let mut revision = self.paths.revision();
             sleep(self.scaled(SAVE_INTERVAL)).await;
-            // While many engines join, each write would be outdated at once.
+            // Waits for a second without a change: while many engines join, each write would be outdated at once.
             for _ in 0..MAX_SAVE_DELAY_S {
                 if std::mem::replace(&mut revision, self.paths.revision()) == revision {
                     break;

@@ -9,7 +9,7 @@ use meshstore_api::{
     },
 };
 
-use super::overlay::{Abort, FIRST_PAGE, Overlay, is_record_keyspace, next_page_size, record_key_of};
+use super::overlay::{Abort, FIRST_PAGE, Overlay, is_pending, is_record_keyspace, next_page_size, record_key_of};
 use crate::{
     base::Base,
     constants::{ANSWER_BYTES, HISTORY, RAISED_REVISION, RANGE_BYTES, RANGE_RECORDS},
@@ -113,7 +113,7 @@ impl<B: Base> Overlay<'_, B> {
         let Origin { create_revision, mod_revision, version } = origin.unwrap_or_else(|| Origin {
             create_revision: old.as_ref().map_or(self.revision, |old| old.create_revision),
             mod_revision: self.revision,
-            version: old.as_ref().map_or(1, |old| old.version + 1),
+            version: old.as_ref().map_or(1, |old| old.version + u64::from(!is_pending(old))),
         });
         let record = Record {
             value: put.value.clone(),

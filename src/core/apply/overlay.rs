@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, ops::Bound};
 use bytes::Bytes;
 use meshstore_api::{
     error::Fault,
-    model::{Key, Record, Refusal, ScopeId, key, keyspace},
+    model::{Key, Record, Refusal, ScopeId, isolation::UNCOMMITTED, key, keyspace},
 };
 
 use super::{
@@ -371,17 +371,18 @@ impl<'a, B: Base> Overlay<'a, B> {
                 return Err(Refusal::NoSuchScope(ScopeId::new(keyspace, entry.scope)).into());
             }
         }
+        let replaced = old.as_ref().filter(|old| !is_pending(old));
         if visible {
-            self.keep_history(record_key, old.as_ref(), new.is_none())?;
+            self.keep_history(record_key, replaced, new.is_none())?;
         }
+        let replaced_bytes = replaced.map_or(0, |replaced| scope::answer_bytes(record_key.as_bytes(), replaced));
+        self.replaced_bytes += replaced_bytes;
+        self.change_bytes += replaced_bytes;
         self.replace_derived(record_key, old.as_ref(), new.as_ref())?;
         self.replace_unique(record_key, old.as_ref(), new.as_ref())?;
         self.replace_indexed_key(record_key, old.as_ref(), new.as_ref());
         let delta = self.deltas.entry(record_key.scope()).or_default();
         if let Some(old) = &old {
-            let old_bytes = scope::answer_bytes(record_key.as_bytes(), old);
-            self.replaced_bytes += old_bytes;
-            self.change_bytes += old_bytes;
             delta.subtract(scope::weigh_record(record_key.as_bytes(), old));
         }
         if let Some(new) = &new {
@@ -644,6 +645,11 @@ pub(crate) fn merge_range<E>(
     let missing = limit.saturating_sub(found.len());
     found.extend(rest.take(missing));
     Ok(found)
+}
+
+/// Whether a record is a write of an [open transaction](crate::pending), which apply never sees. Writing it again makes no further version.
+pub(super) fn is_pending(record: &Record) -> bool {
+    record.mod_revision == UNCOMMITTED
 }
 
 /// Whether transactions can write records in a keyspace.

@@ -6,9 +6,9 @@
 //! implementation would have to repeat unique entries, cascades, older versions and the limits of scopes.
 //!
 //! A proposal writes each key at most once, so only the last write of a key is kept. Records deleted by a cascade are kept as
-//! deletions of their own, because the write that caused the cascade may be replaced later. When a key is written again, all
-//! pairs are rebuilt from the remaining writes. So a record shows the version that the commit will give it, however often it
-//! was written in between.
+//! deletions of their own, because the write that caused the cascade may be replaced later. A record shows the version that the
+//! commit will give it, however often it was written in between. A put replaces an earlier put in place; for any other second write
+//! of a key, all pairs are rebuilt from the remaining writes.
 //!
 //! Only writes, deletions and new index entries of single keys, and new or changed scopes, can be staged. A deleted range or a dropped
 //! scope could not be overlaid as pairs.
@@ -284,9 +284,7 @@ impl Pending {
         if let Some(first) = cascaded.first().filter(|_| !(limits.with)(&cascaded)) {
             return Ok(StageOutcome::Refused(Refusal::TooManyReferrers(first.clone())));
         }
-        let overwrites =
-            removed.iter().any(|key| self.writes(key)) || operations.iter().any(|write| self.overwrites(write));
-        if overwrites {
+        if removed.iter().any(|key| self.writes(key)) || operations.iter().any(|write| self.needs_rebuild(write)) {
             let mut next = self.without_pairs();
             next.record_writes(operations, removed);
             if next.bytes > limits.bytes {
@@ -300,7 +298,9 @@ impl Pending {
                 }
             });
         }
-        let bytes = self.bytes + added_bytes(operations, &removed);
+        let replaced_puts = operations.iter().filter_map(|operation| self.writes.get(put_key(operation)?));
+        let bytes =
+            self.bytes + added_bytes(operations, &removed) - replaced_puts.map(codec::payload_len).sum::<usize>();
         if bytes > limits.bytes {
             return Ok(StageOutcome::TooLarge(bytes));
         }
@@ -310,11 +310,16 @@ impl Pending {
         if let Some(first) = removed.first().filter(|_| deleted_records > DELETES) {
             return Ok(StageOutcome::Refused(Refusal::TooManyReferrers(first.clone())));
         }
+        let withdrawn = self.withdrawn_pairs(committed, &effect.pairs)?;
         effect.apply_to(&mut self.meta);
         self.meta.revision = UNCOMMITTED - 1;
         self.replaced_bytes = replaced_bytes;
         self.deleted_records = deleted_records;
         self.insert_pairs(effect.pairs);
+        for key in withdrawn {
+            self.pairs.remove(&key);
+            self.pair_bytes -= pair_bytes(&key, None);
+        }
         self.record_writes(operations, removed);
         Ok(StageOutcome::Taken(results, cascaded))
     }
@@ -361,22 +366,37 @@ impl Pending {
     }
 
     fn insert_pairs(&mut self, pairs: impl IntoIterator<Item = (Bytes, Option<Bytes>)>) {
-        let size =
-            |key: &Bytes, value: &Option<Bytes>| key.len() + value.as_ref().map_or(0, Bytes::len) + PAIR_OVERHEAD_BYTES;
         for (key, value) in pairs {
-            self.pair_bytes += size(&key, &value);
+            self.pair_bytes += pair_bytes(&key, value.as_ref());
             if let Some(before) = self.pairs.insert(key.clone(), value) {
-                self.pair_bytes -= size(&key, &before);
+                self.pair_bytes -= pair_bytes(&key, before.as_ref());
             }
         }
     }
 
-    /// Whether an operation writes a key again, or changes a scope in which records may already be written.
-    fn overwrites(&self, operation: &Operation) -> bool {
-        match operation {
-            Operation::Put { key, .. } | Operation::PutUntil { key, .. } | Operation::Delete { key } => {
-                self.writes(key)
+    /// The keys that `changes` remove, and that only earlier writes had added. They must leave no tombstones, since a read that finds
+    /// one is not validated. Errors: those of the source.
+    fn withdrawn_pairs(
+        &self,
+        committed: &CommittedState<'_>,
+        changes: &[(Bytes, Option<Bytes>)],
+    ) -> Result<Vec<Bytes>> {
+        let mut withdrawn = Vec::new();
+        for (key, value) in changes {
+            if value.is_none() && self.pairs.contains_key(key) && committed.source.get(key)?.is_none() {
+                withdrawn.push(key.clone());
             }
+        }
+        Ok(withdrawn)
+    }
+
+    /// Whether an operation writes a key again, other than a put after a put, or changes a scope in which records may already be written.
+    fn needs_rebuild(&self, operation: &Operation) -> bool {
+        match operation {
+            Operation::Put { key, .. } | Operation::PutUntil { key, .. } => {
+                self.writes.get(key).is_some_and(|earlier| put_key(earlier).is_none())
+            }
+            Operation::Delete { key } => self.writes(key),
             Operation::SetScope { scope, .. } => {
                 self.scopes.contains_key(&(scope.scope, scope.keyspace)) || self.writes_in(*scope)
             }
@@ -438,6 +458,17 @@ impl Pending {
             self.meta.scopes.extend(found.map(|found| (scope, found)));
         }
         Ok(ids)
+    }
+}
+
+fn pair_bytes(key: &Bytes, value: Option<&Bytes>) -> usize {
+    key.len() + value.map_or(0, Bytes::len) + PAIR_OVERHEAD_BYTES
+}
+
+fn put_key(operation: &Operation) -> Option<&Key> {
+    match operation {
+        Operation::Put { key, .. } | Operation::PutUntil { key, .. } => Some(key),
+        _ => None,
     }
 }
 

@@ -29,21 +29,26 @@ use proptest::prelude::*;
 
 /// Buffers operations on top of the current state of this store.
 fn buffer(store: &Store, pending: &mut Pending, operations: &[Operation]) -> StageOutcome {
-    let readable = store.readable();
+    buffer_on(store, &store.readable(), pending, operations)
+}
+
+fn buffer_on(store: &Store, source: &dyn Source, pending: &mut Pending, operations: &[Operation]) -> StageOutcome {
     let meta = store.state.meta();
     let scopes = |requested: &[ScopeId]| {
         (meta.last_scope, requested.iter().map(|scope| meta.scopes.get(scope).copied()).collect())
     };
-    let ground = CommittedState { source: &readable, scopes: &scopes, wall_ms: store.wall_ms };
+    let ground = CommittedState { source, scopes: &scopes, wall_ms: store.wall_ms };
     pending.stage(&ground, &[], &[], operations, WriteLimits { bytes: usize::MAX, with: &|_| true }).unwrap()
 }
 
+fn source_with(store: &Store, pending: &Pending, compares: usize) -> (TransactionView, SharedReads) {
+    let reads: SharedReads = Arc::new(Reads::new(ReadLimits { compares, bytes: 1 << 20 }).into());
+    (TransactionView { reads: Some(Arc::clone(&reads)), ..untracked_view(store, pending) }, reads)
+}
+
 fn view_with(store: &Store, pending: &Pending) -> (View, SharedReads) {
-    let reads: SharedReads = Arc::new(Reads::new(ReadLimits { compares: 100, bytes: 1 << 20 }).into());
-    let pending = Arc::new(pending.clone());
-    let transaction_view =
-        TransactionView { ground: Arc::new(store.readable()), pending, reads: Some(Arc::clone(&reads)) };
-    (View::new(store.revision(), Box::new(transaction_view)), reads)
+    let (source, reads) = source_with(store, pending, 100);
+    (View::new(store.revision(), Box::new(source)), reads)
 }
 
 /// Whether a proposal that is guarded by these reads is applied.
@@ -194,6 +199,9 @@ proptest! {
         let visible = untracked_view(&committed, &pending);
         let revision = committed.revision() + 1;
         let before = all(&visible, revision);
+        let mut rebuilt = Pending::default();
+        buffer(&committed, &mut rebuilt, &pending.operations());
+        prop_assert_eq!(pending.bytes(), rebuilt.bytes());
         committed.done(pending.operations());
         prop_assert_eq!(&before, &all(&committed.readable(), revision));
         prop_assert_eq!(without_write_metadata(before), without_write_metadata(all(&one_by_one.readable(), 0)));
@@ -357,6 +365,36 @@ fn reading_own_writes_needs_a_guard_only_if_it_depends_on_committed_data() {
     assert!(reads_hold(&mut store, &reads, since));
     assert!(!reads_hold(&mut store, &listed, since));
     store.done(vec![put(&state("a"), "2")]);
+    assert!(!reads_hold(&mut store, &reads, since));
+}
+
+/// Each write of a key again costs as much as the first, however many others are pending.
+#[test]
+fn a_put_replaces_a_pending_put_without_reading_the_other_records() {
+    let store = Store::new();
+    let reads_for_a_second_put = |others: usize| {
+        let mut pending = Pending::default();
+        let written: Vec<Operation> = (0..=others).map(|number| put(&state(&number.to_string()), "1")).collect();
+        buffer(&store, &mut pending, &written);
+        let (source, reads) = source_with(&store, &Pending::default(), others + 1);
+        assert!(matches!(buffer_on(&store, &source, &mut pending, &[put(&state("0"), "2")]), StageOutcome::Taken(..)));
+        reads.lock().unwrap().len()
+    };
+    assert_eq!(reads_for_a_second_put(100), reads_for_a_second_put(0));
+}
+
+#[test]
+fn a_unique_entry_that_a_transaction_has_given_up_again_is_guarded_when_read() {
+    let mut store = Store::new();
+    let indexed = Indexed::create(&mut store);
+    let mut pending = Pending::default();
+    for field in ["first", "second"] {
+        assert!(matches!(buffer(&store, &mut pending, &[indexed.put("mine", field)]), StageOutcome::Taken(..)));
+    }
+    let since = store.revision();
+    let (view, reads) = view_with(&store, &pending);
+    assert_eq!(view.owner(indexed.unique, b"first").unwrap(), None);
+    store.done(vec![indexed.put("theirs", "first")]);
     assert!(!reads_hold(&mut store, &reads, since));
 }
 

@@ -32,7 +32,7 @@ use meshstore_domain::{
             Assembled, Assembly, Reclaim, UploadId, {self},
         },
         mailbox::{
-            send::{Outbox, SendContext},
+            send::{OutgoingMail, SendContext},
             settle,
         },
         message,
@@ -530,8 +530,8 @@ fn remaining_mail_gets_its_list_entries_in_the_second_pass() {
     let mut store = Store::default();
     fill(&mut store, "t", [2]);
     let mail = [3, 1].map(|timestamp| message(&timestamp.to_string(), "t", timestamp).into());
-    let outbox = Outbox::new("mail", mail.into(), SendContext::default()).unwrap();
-    let (sending, _) = settle::commit(&view(&store), None, &outbox, &Write::default(), Default::default()).unwrap();
+    let outgoing = OutgoingMail::new("mail", mail.into(), SendContext::default()).unwrap();
+    let (sending, _) = settle::commit(&view(&store), None, &outgoing, &Write::default(), Default::default()).unwrap();
     write(&mut store, sending).unwrap();
 
     let mut listing = message::CompleteIndexes::default();

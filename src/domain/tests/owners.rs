@@ -15,7 +15,7 @@ use meshstore_domain::{
     Write,
     mesh::mailbox::{
         self, Now, moves,
-        send::{Outbox, SendContext},
+        send::{OutgoingMail, SendContext},
         settle, status,
         suspension::EndSuspensions,
         topics::subscriptions,
@@ -33,8 +33,8 @@ impl Lab {
             let mail = Mail::new("shop", mailbox, "")
                 .with_id(format!("{mailbox}-{number}"))
                 .with_ordering_key(number.to_string());
-            let outbox = Outbox::new("mail", vec![mail], SendContext::default()).unwrap();
-            self.commit(settle::commit(&self.view(), None, &outbox, &Write::default(), Now::default()).unwrap().0);
+            let outgoing = OutgoingMail::new("mail", vec![mail], SendContext::default()).unwrap();
+            self.commit(settle::commit(&self.view(), None, &outgoing, &Write::default(), Now::default()).unwrap().0);
         }
     }
 

@@ -247,14 +247,15 @@ impl RequiredPermissions for Streaming<v1::StoreLargeMessageRequest> {
 // The permissions are checked for each call of the transaction.
 needs!(|_request, _access| vec![]; CommitTransactionRequest BatchRequest);
 
-/// Joining also needs the right to renew leases. Without it a caller could replace the node's process, but not stay present itself.
-fn joining_rules(node: &str) -> [Rule; 2] {
-    let renewing = Rule { permission: Permission::Write, resource: Resource::all(Surface::Leases) };
-    [rule(Permission::Write, Surface::NodeState, node), renewing]
-}
-
+// Joining also needs the right to renew leases. Without it a caller could replace the node's process, but not stay present itself.
 // The handlers require the rules for services, which depend on what the engine has advertised before.
-needs!(|request, _access| joining_rules(&request.node).into(); JoinPresenceRequest StartEngineRequest);
+needs! {
+    |request, _access| vec![
+        rule(Permission::Write, Surface::NodeState, &request.node),
+        Rule { permission: Permission::Write, resource: Resource::all(Surface::Leases) },
+    ];
+    JoinPresenceRequest StartEngineRequest
+}
 needs!(|request, _access| vec![rule(Permission::Write, Surface::NodeState, &request.node)]; AdvertiseRequest);
 
 // The Raft log contains writes of all surfaces.

@@ -31,7 +31,7 @@ use super::{
     Now,
     entry::QueuedMessage,
     expiry, ordering,
-    send::{Outbox, SendContext, ServiceLookup},
+    send::{OutgoingMail, SendContext, ServiceLookup},
     topics,
 };
 use crate::{
@@ -73,7 +73,7 @@ pub enum RequestState {
 pub struct Request {
     id: u128,
     timeout_ms: u64,
-    outbox: Outbox,
+    outgoing: OutgoingMail,
 }
 
 impl Request {
@@ -90,8 +90,8 @@ impl Request {
         }
         let id = xxh3_128(&[request_id, mail.message.from.as_bytes()].concat());
         mail.ttl_ms = timeout_ms;
-        let outbox = Outbox::of_request(mail, SendContext { call_id: id, ..context })?;
-        Ok(Self { id, timeout_ms, outbox })
+        let outgoing = OutgoingMail::of_request(mail, SendContext { call_id: id, ..context })?;
+        Ok(Self { id, timeout_ms, outgoing })
     }
 
     /// The key of its record.
@@ -122,7 +122,7 @@ impl Request {
         if view.record(&message::key(&id)?)?.is_some() {
             return Err(Error::already_exists(kind::MESSAGE, id));
         }
-        let (mut write, receipts) = self.outbox.with_receivers(resolve)?.decide(view, &[], Now::default())?;
+        let (mut write, receipts) = self.outgoing.with_receivers(resolve)?.decide(view, &[], Now::default())?;
         if let Some(original) = receipts.into_iter().find(|receipt| receipt.duplicate) {
             return Err(Error::already_exists(kind::MESSAGE, original.id));
         }

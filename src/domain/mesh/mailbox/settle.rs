@@ -25,7 +25,7 @@ use super::{
     receive::claimed_by,
     request,
     routing::{self, Undeliverable},
-    send::{Arrivals, Outbox},
+    send::{Arrivals, OutgoingMail},
     services, settings,
 };
 use crate::{
@@ -176,20 +176,20 @@ pub fn changes(transaction: Transaction) -> Result<Write> {
 pub fn commit(
     view: &View,
     claims: Option<&Claims>,
-    outbox: &Outbox,
+    outgoing: &OutgoingMail,
     changes: &Write,
     now: Now,
 ) -> Result<(Write, Vec<MailReceipt>)> {
     let now_ms = now.log_time_ms;
     let mut write = changes.clone();
     let acknowledged = claims.map(|claims| claims.messages(view, now_ms, &mut write)).transpose()?.unwrap_or_default();
-    let (sending, receipts) = outbox.decide(view, &acknowledged, now)?;
+    let (sending, receipts) = outgoing.decide(view, &acknowledged, now)?;
     let mut write = write.with(sending);
     for message in &acknowledged {
         // Mail with the id of an acknowledged message forwards it.
         write.chosen_ids.remove(&message.key);
     }
-    if !changes.transaction.then.is_empty() || !outbox.only_forwards() || view.is_uncommitted() {
+    if !changes.transaction.then.is_empty() || !outgoing.only_forwards() || view.is_uncommitted() {
         request::record_effects(view, &mut write, &acknowledged, now_ms)?;
     }
     delete(view, &mut write, &acknowledged)?;

@@ -21,7 +21,7 @@ use meshstore_domain::{
         self, check_mailbox,
         dead_letters::Redrive,
         purge::{self, Purge, Purged},
-        send::{self, Outbox, SendContext, TraceContext},
+        send::{self, OutgoingMail, SendContext, TraceContext},
         settings,
         settle::{self, Claimant, Claims},
         topics::subscriptions,
@@ -107,30 +107,30 @@ where
     let claims = mailbox.map(|mailbox| Claims::new(mailbox, content.claims)).transpose()?;
     let (wall_ms, random) = node.id_parts();
     let context = SendContext { call_id: send::call_id(caller.attempt, random), wall_ms, mesh, trace };
-    let outbox = Outbox::new(field, content.mail, context)?;
-    let (outbox, changes) = match upload {
-        Some((upload, content)) => (outbox.with_upload(upload, content), large::close(upload, content)),
-        None => (outbox, settle::changes(content.transaction)?),
+    let outgoing = OutgoingMail::new(field, content.mail, context)?;
+    let (outgoing, changes) = match upload {
+        Some((upload, content)) => (outgoing.with_upload(upload, content), large::close(upload, content)),
+        None => (outgoing, settle::changes(content.transaction)?),
     };
     wait_for_queues(node, caller.deadline).await?;
     let is_retry = caller.is_retry();
     let decide = |view: &View| {
         let now = now(node);
-        let outbox = outbox.with_receivers(|lookup| meshes.resolve(node, view, lookup))?;
-        let (write, receipts) = match settle::commit(view, claims.as_ref(), &outbox, &changes, now) {
+        let outgoing = outgoing.with_receivers(|lookup| meshes.resolve(node, view, lookup))?;
+        let (write, receipts) = match settle::commit(view, claims.as_ref(), &outgoing, &changes, now) {
             Err(Error::NotFound { .. }) if Bug::ClaimNotChecked.is_on() => {
-                settle::commit(view, None, &outbox, &Write::default(), now)?
+                settle::commit(view, None, &outgoing, &Write::default(), now)?
             }
             decided => decided?,
         };
         // Conditions must be checked. So must the absence of subscribers if the call gets a later revision than this view's: at the
         // commit of its open transaction, or when the session records a retry.
         let ends_later = view.is_uncommitted() || is_retry;
-        let is_needed = !write.transaction.compares.is_empty() || (outbox.publishes() && ends_later);
+        let is_needed = !write.transaction.compares.is_empty() || (outgoing.publishes() && ends_later);
         let found = receipts.into_iter().map(R::from).collect();
         Ok(if is_needed { Decision { write: Some(write), found } } else { unless_empty(write, found) })
     };
-    let keep = if outbox.deduplicates() || outbox.publishes() { Keep::Found } else { Keep::Nothing };
+    let keep = if outgoing.deduplicates() || outgoing.publishes() { Keep::Found } else { Keep::Nothing };
     let done = change_with_result(target, caller, DependsOn::at_least_for(&changes), keep, decide).await;
     // The rest of the transaction is the work for this message, which another consumer now does.
     if let (Target::Inside(transaction), Err(error @ Error::NotFound { kind: kind::CLAIM, .. })) = (target, &done) {
@@ -142,7 +142,7 @@ where
         return Ok((result, Vec::new()));
     }
     let receipts = match keep {
-        Keep::Nothing if done.found.is_none() => outbox.plain_receipts().map(R::from).collect(),
+        Keep::Nothing if done.found.is_none() => outgoing.plain_receipts().map(R::from).collect(),
         _ => done.take_found()?,
     };
     Ok((result, receipts))

@@ -13,7 +13,7 @@ use meshstore_domain::{
     Write,
     mesh::mailbox::{
         outbox_cursor::{Advance, Cursor, GivenUp, Position},
-        send::{Outbox, SendContext},
+        send::{OutgoingMail, SendContext},
         settle,
     },
 };
@@ -39,7 +39,7 @@ pub(super) async fn send(
     };
     let (wall_ms, call_id) = node.id_parts();
     // A batch has the messages of many spans, so the trace of this call belongs to none of them.
-    let batch = Outbox::new("mail", mail, SendContext { call_id, wall_ms, mesh, trace: None })?;
+    let batch = OutgoingMail::new("mail", mail, SendContext { call_id, wall_ms, mesh, trace: None })?;
     node.require(features::OUTBOX_CURSORS, caller.deadline).await?;
     wait_for_queues(node, caller.deadline).await?;
     let decide = |view: &View| {

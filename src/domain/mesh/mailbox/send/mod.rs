@@ -1,6 +1,6 @@
 //! Sending, forwarding and publishing: turns the mail of one call into a write.
 //!
-//! An [`Outbox`] checks the mail and chooses its ids once. Its write is prepared against a view, and prepared again if
+//! [`OutgoingMail`] is checked, and gets its ids, once. Its write is prepared against a view, and prepared again if
 //! its guards fail.
 
 mod arrivals;
@@ -88,7 +88,7 @@ pub struct ServiceLookup<'a> {
 
 /// The mail that one call sends, checked and with its ids.
 #[derive(Clone, Debug)]
-pub struct Outbox {
+pub struct OutgoingMail {
     /// The name of the request's field, for errors.
     field: &'static str,
     context: SendContext,
@@ -113,7 +113,7 @@ pub fn call_id(attempt: Option<Attempt>, random: u128) -> u128 {
     xxh3_128(&codec::encode_payload(&[session, sequence, request.unwrap_or_default()]))
 }
 
-impl Outbox {
+impl OutgoingMail {
     /// Prepares the mail in a field of a request. Errors: `InvalidArgument`.
     pub fn new(field: &'static str, mail: Vec<Mail>, context: SendContext) -> Result<Self> {
         check_count(field, mail.len(), limits::MAILBOX_BATCH)?;
@@ -143,22 +143,22 @@ impl Outbox {
         self
     }
 
-    /// This outbox with a receiver for each message to a service. `resolve` returns the name of a mailbox.
+    /// This mail with a receiver for each message to a service. `resolve` returns the name of a mailbox.
     ///
     /// Errors: those of `resolve`.
     pub fn with_receivers(&self, resolve: impl Fn(ServiceLookup<'_>) -> Result<String>) -> Result<Cow<'_, Self>> {
         if self.mail.iter().all(|prepared| prepared.mail.service.is_empty()) {
             return Ok(Cow::Borrowed(self));
         }
-        let mut outbox = self.clone();
-        for PreparedMail { mail, .. } in outbox.mail.iter_mut().filter(|prepared| !prepared.mail.service.is_empty()) {
+        let mut outgoing = self.clone();
+        for PreparedMail { mail, .. } in outgoing.mail.iter_mut().filter(|prepared| !prepared.mail.service.is_empty()) {
             let Mail { message, service, .. } = mail;
             let ordering_key = &message.envelope.ordering_key;
             let key = if ordering_key.is_empty() { &message.id } else { ordering_key };
             let hash = xxh3_64(key.as_bytes());
             message.to = resolve(ServiceLookup { mesh: &self.context.mesh, sender: &message.from, service, hash })?;
         }
-        Ok(Cow::Owned(outbox))
+        Ok(Cow::Owned(outgoing))
     }
 
     /// Whether a message has a deduplication key.
@@ -279,7 +279,7 @@ fn check(mail: &Mail) -> Result<()> {
     envelope::check_for_forwarding(envelope)
 }
 
-/// The state while a write is built from an outbox.
+/// The state while a write is built from outgoing mail.
 struct WriteBuilder<'a> {
     view: &'a View,
     context: &'a SendContext,
@@ -462,8 +462,9 @@ mod tests {
     #[test]
     fn a_deduplication_key_has_exactly_these_bytes() {
         let message = Mail::new("f", "t", "").with_id("i").with_dedup_key("k");
-        let outbox = Outbox::new("mail", vec![message], SendContext { call_id: 7, ..SendContext::default() }).unwrap();
-        let (write, _) = outbox.decide(&Pairs::default().view(1), &[], Now::default()).unwrap();
+        let outgoing =
+            OutgoingMail::new("mail", vec![message], SendContext { call_id: 7, ..SendContext::default() }).unwrap();
+        let (write, _) = outgoing.decide(&Pairs::default().view(1), &[], Now::default()).unwrap();
         let Some(Operation::Put { key, put }) = write.transaction.then.first() else { panic!("{write:?}") };
         assert_eq!(key.as_bytes().as_ref(), b"\x1D\0\0\0\0t\0\x01f\0\x01k");
         assert_eq!((codec::kind(&put.value), put.ttl_ms), (Some(83), Some(120_000)));

@@ -97,12 +97,12 @@ def observe(caller: meshstore.EngineRunner, fault: Callable[[], None]) -> Seen:
     return Seen(len(calls), len(calls) - len(answered), max(answered))
 
 
-def report(title: str, rounds: list[Seen], target: float, failures_per_round: int = 0) -> bool:
+def report(title: str, rounds: list[Seen], target: float = REQUEST_TIMEOUT, failures_per_round: int = 0) -> bool:
     """Prints a row of the table. Returns whether the target is met."""
     requests, failed = sum(seen.requests for seen in rounds), sum(seen.failed for seen in rounds)
     slowest = max(seen.slowest for seen in rounds)
     is_met = slowest <= target and failed <= failures_per_round * len(rounds)
-    print(f"| {title} | {slowest:.2f} s | {failed} of {requests} | {target} s: {'met' if is_met else 'missed'} |")
+    print(f"| {title} | {slowest:.2f} s | {failed} of {requests} | {'met' if is_met else 'missed'} |")
     return is_met
 
 
@@ -122,11 +122,13 @@ def measure(cluster: Cluster, caller: meshstore.EngineRunner, rounds: int) -> bo
 
     print("| The nearest instance | Slowest answer | Failed | Target |\n|---|---|---|---|")
     are_met = [
+        # Shows the pauses that the machine causes.
+        report("keeps running", [observe(caller, lambda: None) for _ in range(rounds)]),
         report("is stopped", [fail_nearest(Instance.stop) for _ in range(rounds)], 0.2),
         report("is killed", [fail_nearest(Instance.kill) for _ in range(rounds)], DEFAULT_TTL + 1),
         # The request on which the handler hangs times out.
         report("hangs", [fail_nearest(Instance.hang) for _ in range(rounds)], 2, failures_per_round=1),
-        report("and both others restart in turn", [observe(caller, restart_all) for _ in range(rounds)], 2),
+        report("and both others restart in turn", [observe(caller, restart_all) for _ in range(rounds)]),
     ]
     return all(are_met)
 

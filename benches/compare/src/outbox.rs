@@ -1,7 +1,7 @@
 //! Compares an engine's outbox with sending directly: how fast it accepts messages in an outage, and how long it then takes to deliver
-//! them.
+//! them. Each way has a new cluster, so that both meet the same compactions.
 
-use std::{fs, time::Duration};
+use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Result, ensure};
 use futures_util::future::try_join_all;
@@ -25,6 +25,7 @@ use crate::{
 };
 
 const NODES: u32 = 100;
+const RECEIVER: &str = "archive";
 const SENDERS: u64 = 16;
 const BATCH: u64 = 1_000;
 const CONTENT_BYTES: usize = 256;
@@ -39,26 +40,18 @@ pub struct Outbox {
     thousands: u64,
 }
 
+/// What one way of sending achieves.
+struct Measured {
+    /// Messages per second, of concurrent senders.
+    rate: f64,
+    /// The time until the store has all of them, in batches.
+    delivery: Duration,
+}
+
 pub async fn run(shared: &Shared, plan: &Outbox) -> Result<()> {
-    let home = shared.home()?;
-    let cluster = Cluster::start_binary(&shared.meshstore, ["--data".into(), home.path().join("cluster")]);
-    let client = cluster.client().with_deadline(PATIENCE);
-    client.topology().apply(ring(NODES), None).await?;
     let count = plan.thousands * BATCH;
-
-    let direct = client.engine(MESH, name(0)).runner(EngineOptions::default())?;
-    start(&direct).await?;
-    let direct_rate = send_concurrently(&direct, "direct", count).await?;
-    direct.stop();
-
-    block_in_place(|| cluster.run(["kill", "all"]));
-    let site = client.engine(MESH, name(1)).runner(EngineOptions::default().outbox(home.path().join("outbox")))?;
-    let outbox_rate = send_concurrently(&site, "delivered", count).await?;
-    block_in_place(|| cluster.heal());
-
-    let batches = send_in_batches(&client, count).await?;
-    let delivery = deliver(&site).await?;
-    ensure!(client.mailbox("delivered").status().await?.depth() == count, "the outbox has lost or repeated messages");
+    let Measured { rate: direct_rate, delivery: batches } = send_directly(shared, count).await?;
+    let Measured { rate: outbox_rate, delivery } = send_through_outbox(shared, count).await?;
 
     let ratio = delivery.div_duration_f64(batches);
     let are_met = [outbox_rate >= direct_rate, ratio <= DELIVERY_TARGET];
@@ -77,6 +70,42 @@ pub async fn run(shared: &Shared, plan: &Outbox) -> Result<()> {
     Ok(())
 }
 
+async fn start_cluster(shared: &Shared, home: &Path) -> Result<(Cluster, Client)> {
+    let cluster = Cluster::start_binary(&shared.meshstore, ["--data".into(), home.join("cluster")]);
+    let client = cluster.client().with_deadline(PATIENCE);
+    client.topology().apply(ring(NODES), None).await?;
+    Ok((cluster, client))
+}
+
+async fn send_directly(shared: &Shared, count: u64) -> Result<Measured> {
+    let home = shared.home()?;
+    let (_cluster, client) = start_cluster(shared, home.path()).await?;
+    let delivery = send_in_batches(&client, count).await?;
+    let engine = client.engine(MESH, name(0)).runner(EngineOptions::default())?;
+    start(&engine).await?;
+    let rate = send_concurrently(&engine, count).await?;
+    engine.stop();
+    Ok(Measured { rate, delivery })
+}
+
+async fn send_through_outbox(shared: &Shared, count: u64) -> Result<Measured> {
+    let home = shared.home()?;
+    let (cluster, client) = start_cluster(shared, home.path()).await?;
+    block_in_place(|| cluster.run(["kill", "all"]));
+    let engine = client.engine(MESH, name(0)).runner(EngineOptions::default().outbox(home.path().join("outbox")))?;
+    let rate = send_concurrently(&engine, count).await?;
+    block_in_place(|| cluster.heal());
+    wait_for_leader(&client).await?;
+    let delivery = deliver(&engine).await?;
+    ensure!(client.mailbox(RECEIVER).status().await?.depth() == count, "the outbox has lost or repeated messages");
+    Ok(Measured { rate, delivery })
+}
+
+async fn wait_for_leader(client: &Client) -> Result<()> {
+    client.mailbox(name(0)).send("first", "").await?;
+    Ok(())
+}
+
 async fn start(engine: &EngineRunner) -> Result<()> {
     let running = engine.clone();
     tokio::spawn(async move { running.run(async |_| Ok(())).await });
@@ -84,10 +113,10 @@ async fn start(engine: &EngineRunner) -> Result<()> {
 }
 
 /// Returns the messages per second.
-async fn send_concurrently(engine: &EngineRunner, to: &str, count: u64) -> Result<f64> {
+async fn send_concurrently(engine: &EngineRunner, count: u64) -> Result<f64> {
     let send_share = async |sender: u64| {
         for number in (sender..count).step_by(SENDERS as usize) {
-            engine.send(to, load::value(number, CONTENT_BYTES)).await?;
+            engine.send(RECEIVER, load::value(number, CONTENT_BYTES)).await?;
         }
         anyhow::Ok(())
     };
@@ -98,9 +127,8 @@ async fn send_concurrently(engine: &EngineRunner, to: &str, count: u64) -> Resul
 
 /// One batch after the other, since they must stay in order.
 async fn send_in_batches(client: &Client, count: u64) -> Result<Duration> {
-    let mail = |number| Mail::new(name(2), "batched", load::value(number, CONTENT_BYTES));
-    // Not timed: it waits for a leader.
-    client.mailbox(name(2)).send("first", "").await?;
+    let mail = |number| Mail::new(name(0), RECEIVER, load::value(number, CONTENT_BYTES));
+    wait_for_leader(client).await?;
     let began = Instant::now();
     for first in (0..count).step_by(BATCH as usize) {
         client.mailboxes().commit_mail((first..first + BATCH).map(mail).collect::<Vec<_>>()).await?;

@@ -154,9 +154,11 @@ func TestAnAcknowledgementCommitsWithDocumentsValuesAndMail(t *testing.T) {
 	})
 	Fails(t, err, meshstore.ErrInvalidArgument, "ReplyTo")
 
-	before := currentRevision(t, client)
 	Check(t, bill(nil))
-	Equal(t, currentRevision(t, client)-before, 2)
+	sold := Must(pb.NewStorageClient(client).Get(ctx, &pb.StorageGetRequest{Key: "sold"}))(t).Entry.Metadata
+	for _, message := range Must(client.ListMessages(ctx, meshstore.MessageFilter{To: "audit"}))(t) {
+		Equal(t, message.Version.ModRevision, sold.ModRevision)
+	}
 	Fails(t, bill(nil), meshstore.ErrClaimLost)
 	Equal(t, Must(orders.Status(ctx))(t).Depth, 0)
 	Equal(t, Must(broker.CountDocuments(ctx, &pb.CountDocumentsRequest{Collection: "shop.invoices"}))(t).Count, 1)

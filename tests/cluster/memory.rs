@@ -3,6 +3,7 @@
 
 use std::{
     fs,
+    process::Command,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -21,7 +22,7 @@ use meshstore::{
 use meshstore_api::limits;
 use meshstore_etcd::wire::{self, DeleteRangeRequest, PutRequest, TxnRequest, WatchCreateRequest, path};
 use meshstore_test_support::{
-    processes::{Cluster, Node, Settings, binary, http_get, until},
+    processes::{Cluster, Node, Settings, binary, until},
     skip,
 };
 use prost::Message;
@@ -330,7 +331,9 @@ async fn a_hundred_thousand_mailboxes_are_filled_listed_and_metered() {
     })
     .await;
     assert_eq!(mailboxes.list_all("").await.unwrap().len(), MAILBOXES);
-    let (_, metrics) = http_get(&node.http, "/metrics").await.unwrap();
+    // A scrape reads every mailbox, so it gets as much time as Prometheus gives it.
+    let scrape = Command::new("curl").args(["--max-time", "10", &format!("http://{}/metrics", node.http)]).output();
+    let metrics = String::from_utf8(scrape.unwrap().stdout).unwrap();
     assert_eq!(metrics.matches("meshstore_queue_depth{").count(), limits::METERED_MAILBOXES);
     peak.check("100,000 mailboxes");
 }

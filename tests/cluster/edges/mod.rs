@@ -362,12 +362,14 @@ async fn many_read_large_values(keys: usize, range: Call) {
     // Excludes the stored data from the measurement.
     bench.resident = bench.memory("VmHWM:");
     let range = caller.write(&range.within(Duration::from_secs(300)));
-    let read = async |_| {
-        let mut reply = caller.connect_with_window(1 << 20).await.send(range.clone()).await;
+    // Connected first, so that the calls arrive together. One that arrives while a response overdraws the caller's share is refused.
+    let connections = join_all((0..12).map(|_| caller.connect_with_window(1 << 20))).await;
+    let read = async |connection: edge::Connection| {
+        let mut reply = connection.send(range.clone()).await;
         assert!(reply.read(keys * BYTES).await.is_none(), "{}", reply.text());
         reply.into_body().await
     };
-    let responses = join_all((0..12).map(read)).await;
+    let responses = join_all(connections.into_iter().map(read)).await;
     assert!(responses.iter().all(|reply| reply.len() == responses[0].len()));
     let response: Value = serde_json::from_slice(&responses[0]).unwrap();
     assert_eq!(response["kvs"].as_array().unwrap().len(), keys);

@@ -156,7 +156,9 @@ func TestAnAcknowledgementCommitsWithDocumentsValuesAndMail(t *testing.T) {
 
 	Check(t, bill(nil))
 	sold := Must(pb.NewStorageClient(client).Get(ctx, &pb.StorageGetRequest{Key: "sold"}))(t).Entry.Metadata
-	for _, message := range Must(client.ListMessages(ctx, meshstore.MessageFilter{To: "audit"}))(t) {
+	messages := Must(client.ListMessages(ctx, meshstore.MessageFilter{To: "audit"}))(t)
+	Equal(t, len(messages), 2)
+	for _, message := range messages {
 		Equal(t, message.Version.ModRevision, sold.ModRevision)
 	}
 	Fails(t, bill(nil), meshstore.ErrClaimLost)

@@ -144,12 +144,13 @@ func (o *outbox) recordPresence(engine *Engine) error {
 // accept returns once a message without a sender is on the disk.
 func (o *outbox) accept(ctx context.Context, message Message, isRouted bool) (Receipt, error) {
 	now := time.Now()
+	message.Timestamp = orDefault(message.Timestamp, now.UnixMilli())
 	isPublication := message.Envelope.Subject != ""
 	switch {
 	case len(message.Content) > maxValueBytes:
 		return Receipt{}, invalid("Content", "must have at most 1 MiB to go through an outbox, has %d bytes", len(message.Content))
 	case isPublication:
-		message.Timestamp = orDefault(message.Timestamp, now.UnixMilli())
+		// The store names a publication and finds its receivers.
 	case message.To == "" && message.Service == "" && !isRouted:
 		return Receipt{}, invalid("to", "must be the name of a node or a service")
 	default:

@@ -21,14 +21,7 @@ impl<B: Backend> Calls for Store<B> {
         let (now_ms, random) = self.core().id_parts();
         let stamp = Stamp::from_parts(now_ms, random, author);
         // No session: within a process no response is lost, so no call is repeated.
-        let caller = Caller {
-            principal: self.principal.to_string(),
-            attempt: None,
-            deadline: deadline(),
-            fence: None,
-            audit_entry: None,
-            permit: None,
-        };
+        let caller = Caller::new(self.principal.to_string(), deadline());
         Ok(operations::execute(self.core(), caller, &stamp, &command).await?.1)
     }
 

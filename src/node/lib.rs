@@ -30,7 +30,7 @@ use std::{
 
 use arc_swap::ArcSwapOption;
 pub use files::inventory::check_keys;
-pub use jobs::leader::Decide;
+pub use jobs::leader::Job;
 pub use lifecycle::{
     fault::Faults,
     start::{Parts, Running, start, start_with},
@@ -46,7 +46,7 @@ use meshstore_api::{
         transaction::Transaction,
     },
 };
-use meshstore_core::{cache::Cache, results::CallResult};
+use meshstore_core::cache::Cache;
 use meshstore_platform::{Clock as _, Environment, config::MemoryShares, executor, sabotage::Bug};
 use meshstore_raft::{
     consensus::{Consensus, Leadership},
@@ -69,9 +69,9 @@ pub use watch::{
     is_from_earlier_epoch,
 };
 pub use write::{
+    entry::{Receipt, check_encoded},
     ids::IdGenerator,
-    proposer::{Receipt, check_encoded},
-    request::{Permit, Request},
+    request::{Permit, Request, Source},
 };
 
 use self::{
@@ -79,7 +79,7 @@ use self::{
     read::read_index::ReadIndex,
     write::{
         log_clock::{Hold, LogClock},
-        proposer::Proposer,
+        proposer::{Proposer, Submission},
         urgency,
     },
 };
@@ -152,26 +152,19 @@ impl Shared {
 
     async fn propose(self: &Arc<Self>, proposal: Proposal, deadline: Instant) -> Result<Outcome> {
         self.check_disk_space(&proposal)?;
-        self.submit(&proposal, None, None, None, deadline).await.map(|receipt| receipt.outcome)
+        self.submit(Submission::from(&proposal), deadline).await.map(|receipt| receipt.outcome)
     }
 
     /// Hands a proposal to the proposer, even if the disks are short of space. Every proposal passes through here, except
     /// that of the floor, which precedes them.
-    async fn submit(
-        self: &Arc<Self>,
-        proposal: &Proposal,
-        result: Option<&CallResult>,
-        term: Option<u64>,
-        hold: Option<&Arc<Hold>>,
-        deadline: Instant,
-    ) -> Result<Receipt> {
+    async fn submit(self: &Arc<Self>, submission: Submission<'_>, deadline: Instant) -> Result<Receipt> {
         self.check_state()?;
         if !self.membership.knows_floor() {
             Node { shared: Arc::clone(self) }.reach_floor(deadline).await?;
         }
         let proposer = self.proposer()?;
         let span = monitor::spans::start("propose");
-        let proposed = proposer.propose(proposal, result, term, hold, deadline).await;
+        let proposed = proposer.propose(submission, deadline).await;
         if let Some(span) = span {
             self.trace_proposal(&span, &proposed);
         }
@@ -282,7 +275,7 @@ impl Node {
     /// Proposes a transaction; only a leader can. Returns once a quorum has it on disk and it is applied here.
     ///
     /// Errors: `Unavailable` (certainly not applied; with the leader, if one is known), `ResourceExhausted`
-    /// (too much is queued or kept for retries, or disk space is low), `Unknown`, `DeadlineExceeded`, `InvalidArgument` if it
+    /// (it would wait too long for the log, too much is kept for retries, or disk space is low), `Unknown`, `DeadlineExceeded`, `InvalidArgument` if it
     /// is too large.
     pub async fn propose(&self, request: Request, deadline: Instant) -> Result<Outcome> {
         self.propose_for_receipt(request, deadline).await.map(|receipt| receipt.outcome)
@@ -291,7 +284,7 @@ impl Node {
     /// As [`Node::propose`], and says where in the log the proposal is.
     pub async fn propose_for_receipt(&self, request: Request, deadline: Instant) -> Result<Receipt> {
         let shared = &self.shared;
-        let Request { principal, attempt, guards, transaction, permit, term, result } = request;
+        let Request { principal, source, attempt, guards, transaction, permit, term, result } = request;
         let result = self.keepable_result(attempt, result)?;
         check_size(&transaction)?;
         let call = attempt.map(Call::from);
@@ -303,7 +296,9 @@ impl Node {
                 permit.as_ref().map_or_else(|| Ok(shared.security_revision()), |permit| permit.check())?;
             proposal.guards.security_revision = checked_revision;
             shared.check_disk_space(&proposal)?;
-            let receipt = shared.submit(&proposal, result.as_ref(), term, hold.as_ref(), deadline).await?;
+            let submission =
+                Submission { proposal: &proposal, source, result: result.as_ref(), term, hold: hold.as_ref() };
+            let receipt = shared.submit(submission, deadline).await?;
             // Nothing was applied, perhaps because the permissions have changed. Then they are checked again.
             if receipt.outcome != Outcome::Raced || shared.security_revision() == checked_revision {
                 return Ok(receipt);

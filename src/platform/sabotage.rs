@@ -73,6 +73,10 @@ pub enum Bug {
     HandoverOutOfTurn,
     /// A lost claim on a prefetched message counts as an attempt.
     PrefetchCounted,
+    /// Writes wait for the log however little time they have left.
+    EverythingAdmitted,
+    /// The writes of all tenants wait in one queue.
+    OneQueueForAll,
 }
 
 impl Bug {
@@ -111,6 +115,8 @@ impl Bug {
             Self::CursorNotMoved => "cursor-not-moved",
             Self::HandoverOutOfTurn => "handover-out-of-turn",
             Self::PrefetchCounted => "prefetch-counted",
+            Self::EverythingAdmitted => "everything-admitted",
+            Self::OneQueueForAll => "one-queue-for-all",
         }
     }
 

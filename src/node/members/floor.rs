@@ -88,7 +88,7 @@ impl Node {
         let guards = self.shared.with_security_guard(Guards { compares, ..Guards::default() });
         let action = Action::Transact(floor_transaction(keys));
         let proposal = Proposal { principal: NODE_PRINCIPAL.into(), call: None, guards, action };
-        match self.shared.proposer()?.propose(&proposal, None, None, None, deadline).await?.outcome {
+        match self.shared.proposer()?.propose((&proposal).into(), deadline).await?.outcome {
             Outcome::Applied { .. } => tracing::info!(level, "raised the feature level"),
             Outcome::Raced => {}
             other => return Err(Error::Unexpected(format!("the feature level was not raised: {other:?}"))),

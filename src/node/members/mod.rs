@@ -163,7 +163,7 @@ impl Node {
         let put = Operation::Put { key, put: Put::value(value) };
         let action = Action::Transact(Transaction::blind(vec![put]));
         let proposal = Proposal { principal: by, call: None, guards, action };
-        match self.shared.submit(&proposal, None, None, None, Instant::now() + INTERNAL_TIMEOUT).await?.outcome {
+        match self.shared.submit((&proposal).into(), Instant::now() + INTERNAL_TIMEOUT).await?.outcome {
             Outcome::Applied { revision, .. } => Ok(Some(revision)),
             Outcome::Raced => Ok(None),
             other => Err(Error::Unexpected(format!("{other:?}"))),

@@ -53,6 +53,7 @@ impl Node {
             certificate_expires_at_ms: self.certificate_expires_at_ms(),
             session_checks_off: false,
             tls: self.shared.environment.net.security().map(|security| security.report(&config.tls_addresses)),
+            shed_writes: self.shared.measures.shedding.recent().into_iter().collect(),
             answered_at_ms: machine_clock.wall_ms(),
         }
     }

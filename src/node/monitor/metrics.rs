@@ -11,7 +11,7 @@ use std::{
 use meshstore_api::model::ReadMode;
 use meshstore_platform::{Environment, metrics::Histogram};
 
-use super::{health::ApplyTracker, stalls::ReplicationTimers};
+use super::{health::ApplyTracker, shedding::Shedding, stalls::ReplicationTimers};
 use crate::Node;
 
 /// The histograms and counters of a node.
@@ -21,6 +21,8 @@ pub struct Measures {
     pub commit: Histogram,
     /// The latency of ReadIndex rounds: to a quorum on the leader, to the leader on other nodes.
     pub read_index: Histogram,
+    /// The writes that this node refused as the leader, because of overload.
+    pub shedding: Shedding,
     /// Log entries that this node proposed as the leader.
     pub(crate) entries: AtomicU64,
     /// Proposals in them.

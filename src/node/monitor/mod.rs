@@ -8,6 +8,7 @@ pub(crate) mod doctor;
 pub(crate) mod elections;
 pub(crate) mod health;
 pub(crate) mod metrics;
+pub(crate) mod shedding;
 pub(crate) mod spans;
 pub(crate) mod stalls;
 pub(crate) mod status;

@@ -8,7 +8,7 @@ use opentelemetry::{
     trace::{SpanBuilder, Status, TraceContextExt},
 };
 
-use crate::{Shared, write::proposer::Receipt};
+use crate::{Shared, write::entry::Receipt};
 
 /// Starts a span if the running call is traced. It ends when it is dropped.
 pub(crate) fn start(name: &'static str) -> Option<Context> {

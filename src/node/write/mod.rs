@@ -2,7 +2,11 @@
 //!
 //! Apply must be deterministic, so the leader decides [time](log_clock) and [`ids`] before an entry is written.
 
+mod backlog;
 mod batching;
+mod congestion;
+pub(crate) mod entry;
+mod fair_queue;
 pub(crate) mod ids;
 pub(crate) mod internal;
 pub(crate) mod log_clock;

@@ -19,11 +19,22 @@ pub trait Permit: Debug + Send + Sync {
     fn check(&self) -> Result<u64>;
 }
 
+/// What gives a write a share of the log apart from the other writes of its principal.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Source {
+    /// The connection of an anonymous caller; 0 for all others.
+    pub connection: u64,
+    /// Whether it receives or acknowledges mail, which relieves the store.
+    pub consumes_mail: bool,
+}
+
 /// A change that a layer proposes for a caller.
 #[derive(Clone, Debug)]
 pub struct Request {
     /// The caller.
     pub principal: String,
+    /// Which of the caller's queues it waits in.
+    pub source: Source,
     /// The session call, if it is made in a session.
     pub attempt: Option<Attempt>,
     /// The conditions that the layer relied on.
@@ -42,7 +53,16 @@ impl Request {
     /// A request without session, permission, term or result, guarded by these compares.
     pub fn new(principal: String, compares: Vec<Compare>, transaction: Transaction) -> Self {
         let guards = Guards { compares, ..Guards::default() };
-        Self { principal, attempt: None, guards, transaction, permit: None, term: None, result: None }
+        Self {
+            principal,
+            source: Source::default(),
+            attempt: None,
+            guards,
+            transaction,
+            permit: None,
+            term: None,
+            result: None,
+        }
     }
 
     /// A request of the node itself, guarded by these compares.

@@ -16,8 +16,8 @@ pub(super) struct Handovers {
 }
 
 impl Handovers {
-    /// Adds the claims of waiting consumers to a transaction that is about to be proposed.
-    pub(super) fn begin(node: &Node, Request { guards, transaction, .. }: &mut Request) -> Self {
+    /// Adds the claims of waiting consumers to a transaction that is about to be proposed, and marks one that acknowledges mail.
+    pub(super) fn begin(node: &Node, Request { source, guards, transaction, .. }: &mut Request) -> Self {
         let mut claimed = Vec::new();
         for (mailbox, arrival) in handover::arrivals(&mut transaction.then) {
             let offer = node.watches().queues().take_offer(node, &mailbox, arrival.key, arrival.value);
@@ -27,6 +27,7 @@ impl Handovers {
             }
         }
         let acknowledged = mailbox::acknowledged(&guards.compares, &transaction.then);
+        source.consumes_mail |= !acknowledged.is_empty();
         Self { claimed, requeued: mailbox::requeued(&transaction.then), acknowledged }
     }
 

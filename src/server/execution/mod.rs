@@ -53,7 +53,7 @@ use meshstore_core::{
     results::{CallResult, detach},
 };
 use meshstore_domain::{Meaning, Write, WriteResult, audit::strip_result};
-use meshstore_node::Request;
+use meshstore_node::{Request, Source};
 pub(crate) use meshstore_platform::executor::blocking;
 use tokio::{
     sync::{Mutex, MutexGuard},
@@ -68,6 +68,8 @@ use self::{audit::PendingEntry, permissions::Permit};
 pub struct Caller {
     /// The principal, as it appears in proposals.
     pub principal: String,
+    /// The connection of an anonymous caller; 0 for all others.
+    pub connection: u64,
     /// The session, sequence number and attempt of the call, if it is made in a session.
     pub attempt: Option<Attempt>,
     /// When the caller stops waiting.
@@ -81,6 +83,11 @@ pub struct Caller {
 }
 
 impl Caller {
+    /// A caller without session, fence or audit entry, who may do everything.
+    pub fn new(principal: String, deadline: Instant) -> Self {
+        Self { principal, connection: 0, attempt: None, deadline, fence: None, audit_entry: None, permit: None }
+    }
+
     /// Whether an earlier attempt of the call may have been executed.
     pub(crate) fn is_retry(&self) -> bool {
         self.attempt.is_some_and(|attempt| attempt.attempt > 1)
@@ -94,7 +101,8 @@ impl Caller {
     /// The request that proposes a transaction for this caller.
     pub(crate) fn request(&self, guards: Vec<Compare>, transaction: Transaction) -> Request {
         let permit = permissions::proposal_permit(self.permit.as_ref());
-        Request { attempt: self.attempt, permit, ..Request::new(self.principal.clone(), guards, transaction) }
+        let source = Source { connection: self.connection, consumes_mail: false };
+        Request { source, attempt: self.attempt, permit, ..Request::new(self.principal.clone(), guards, transaction) }
     }
 
     /// Marks the call's audit entry as written if the change was applied, and removes the result of that record from the outcome.

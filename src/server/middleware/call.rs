@@ -48,6 +48,8 @@ use crate::execution::{
 /// An opened request: the caller, the deadline, the fence, and the transaction if the call is part of one.
 pub(crate) struct Call {
     pub(crate) principal: String,
+    /// The connection of an anonymous caller; 0 for all others.
+    pub(crate) connection: u64,
     pub(crate) deadline: Instant,
     fence: Option<Fence>,
     transaction: Option<TransactionRef>,
@@ -125,6 +127,7 @@ impl Call {
         };
         Ok(Self {
             principal: head.principal().to_string(),
+            connection: head.origin.anonymous_connection(),
             deadline,
             fence,
             transaction: head.transaction,
@@ -147,6 +150,7 @@ impl Call {
             transaction.map(|id| TransactionRef { id: id.to_owned(), transactions: transactions.clone() });
         Self {
             principal: principal.to_string(),
+            connection: 0,
             deadline,
             fence: None,
             transaction,
@@ -162,8 +166,8 @@ impl Call {
     pub(crate) fn caller(self, attempt: Option<v1::Attempt>) -> Result<Caller> {
         let fence = self.own_fence();
         let attempt = self.attempt(attempt)?;
-        let Self { principal, deadline, audit_entry, permit, .. } = self;
-        Ok(Caller { principal, attempt, deadline, fence, audit_entry, permit })
+        let Self { principal, connection, deadline, audit_entry, permit, .. } = self;
+        Ok(Caller { principal, connection, attempt, deadline, fence, audit_entry, permit })
     }
 
     /// The call's session and sequence number, with the hash of its request.

@@ -21,7 +21,7 @@ use super::{
     authorise::AccessCheck,
     call_metrics::SlowQuery,
     drop_answers::HangUp,
-    forward::{Forwarded, ForwardedRoles},
+    forward::{Forwarded, ForwardedConnection, ForwardedRoles},
     load_limits::{Memory, link::Link},
     transaction::TransactionRef,
 };
@@ -84,6 +84,8 @@ pub(crate) struct Origin {
     /// `None` for a forwarded call, which shares its connection with other callers.
     pub(crate) connection: Option<Connection>,
     pub(crate) link: Option<Link>,
+    /// For a forwarded call, the caller's connection to the node that received it.
+    pub(crate) forwarded_connection: Option<ForwardedConnection>,
     pub(crate) hang_up: Option<HangUp>,
     /// The caller's identity, as verified by the node that received the call: this node, or the one that forwarded it.
     /// `None` if the caller is anonymous.
@@ -109,11 +111,25 @@ impl Origin {
         let mut identity = Identity::anonymous();
         identity.principal = principal;
         identity.roles = extensions.get().cloned().map(|ForwardedRoles(roles)| roles).unwrap_or_default();
-        Self { link, identity: Some(Arc::new(identity)), ..Self::default() }
+        Self {
+            link,
+            forwarded_connection: extensions.get().copied(),
+            identity: Some(Arc::new(identity)),
+            ..Self::default()
+        }
     }
 
     pub(crate) fn principal(&self) -> &Principal {
         self.identity.as_ref().map_or(&Principal::Anonymous, |identity| &identity.principal)
+    }
+
+    /// A number for the caller's connection, which stands in for its name when the log is shared out. 0 if it has a name.
+    pub(crate) fn anonymous_connection(&self) -> u64 {
+        match (self.principal(), self.forwarded_connection) {
+            (Principal::Anonymous, Some(ForwardedConnection(number))) => number,
+            (Principal::Anonymous, None) => self.link.as_ref().map_or(0, Link::number),
+            _ => 0,
+        }
     }
 
     pub(crate) fn proof(&self) -> &Proof {

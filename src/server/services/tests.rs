@@ -18,7 +18,7 @@ use crate::execution::{
 
 fn caller(attempt: Option<Attempt>) -> Caller {
     let deadline = Instant::now() + Duration::from_secs(120);
-    Caller { principal: "ada".into(), attempt, deadline, fence: None, audit_entry: None, permit: None }
+    Caller { attempt, ..Caller::new("ada".into(), deadline) }
 }
 
 #[tokio::test]

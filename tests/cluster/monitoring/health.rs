@@ -185,9 +185,9 @@ async fn every_metric_in_the_dashboard_and_the_docs_is_exported() {
     // Histograms are documented by their name without suffix.
     let is_shown = |name: &str| shown.contains(name) || shown.contains(format!("{name}_count").as_str());
     let document = include_str!("../../../docs/guides/monitoring.md");
-    // Backup metrics exist only if the cluster makes backups; `schedule` tests them. `first_steps` tests the TLS
-    // metric.
-    let always = |name: &&str| !name.starts_with("meshstore_backup_") && !name.starts_with("meshstore_certificate_");
+    // These exist only with backups, TLS and overload. `schedule`, `first_steps` and `overload` test them.
+    let occasional = ["meshstore_backup_", "meshstore_certificate_", "meshstore_writes_shed_"];
+    let always = |name: &&str| !occasional.iter().any(|prefix| name.starts_with(prefix));
     for name in metrics_in(document).into_iter().filter(always) {
         assert!(is_shown(name), "docs/guides/monitoring.md names {name}, which no node shows");
     }

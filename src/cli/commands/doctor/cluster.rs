@@ -306,9 +306,9 @@ fn credentials(nodes: &[NodeReport], client: Option<TlsEndpoint>) -> Vec<Finding
     [tls::certificates(&endpoints, now_ms), tls::tokens(&nodes, now_ms), tls::issuers(&nodes)].concat()
 }
 
-/// Checks each node's fsync latency, free space and open file limit.
+/// Checks each node's fsync latency, free space, open file limit and load.
 fn machines(nodes: &[NodeReport]) -> Vec<Finding> {
-    let rules: [fn(&NodeReport) -> Option<Finding>; 3] = [
+    let rules: [fn(&NodeReport) -> Option<Finding>; 4] = [
         |node| {
             let ExamineResponse { syncs, sync_median_us, sync_p99_us, .. } = node.response;
             let latency =
@@ -317,6 +317,7 @@ fn machines(nodes: &[NodeReport]) -> Vec<Finding> {
         },
         |node| node.status.disk.as_ref().map(|disk| rules::space(&node.name(), disk.free_bytes, disk.needed_bytes)),
         |node| Some(rules::open_files(&node.name(), node.response.open_files_limit)),
+        |node| rules::shedding(&node.name(), &node.response.shed_writes),
     ];
     rules.into_iter().flat_map(|rule| nodes.iter().filter_map(rule)).collect()
 }

@@ -1,7 +1,7 @@
 //! The doctor's thresholds for fsync latency, disk space, open files, clock skew, round-trip time and certificate expiry, as pure
 //! functions of what was measured. `subject` names the node or machine.
 
-use std::time::Duration;
+use std::{cmp::Reverse, collections::HashMap, time::Duration};
 
 use super::{Finding, Level};
 
@@ -16,6 +16,8 @@ const MIN_OPEN_FILES: u64 = 16_384;
 const CLOCK_SKEW_WARNING: Duration = Duration::from_secs(1);
 /// Above this skew, tokens and certificates visibly expire at different times on different nodes.
 const CLOCK_SKEW_PROBLEM: Duration = Duration::from_secs(60);
+/// How many of the principals whose writes were refused are named.
+const NAMED_PRINCIPALS: usize = 5;
 
 /// A duration with two or three significant digits.
 pub(super) fn format_duration(time: Duration) -> String {
@@ -59,6 +61,19 @@ pub(super) fn space(subject: &str, free: u64, needed: u64) -> Finding {
         _ if free / 2 < needed => finding.warning("free some space, or enlarge the disk, before the data grows"),
         _ => finding,
     }
+}
+
+/// Warns of the writes that a node has recently refused because of overload, and names the principals with the most.
+pub(super) fn shedding(subject: &str, shed_writes: &HashMap<String, u64>) -> Option<Finding> {
+    let mut principals: Vec<_> = shed_writes.iter().map(|(principal, count)| (Reverse(*count), principal)).collect();
+    principals.sort();
+    let named =
+        principals.iter().take(NAMED_PRINCIPALS).map(|(Reverse(count), principal)| format!("{count} of {principal}"));
+    let total: u64 = shed_writes.values().sum();
+    let observation =
+        format!("{subject} is overloaded, and has refused {total} writes: {}", named.collect::<Vec<_>>().join(", "));
+    let advice = "write less, give these callers a quota (`meshstore policy quota put`), or give the nodes faster links, disks or CPUs";
+    (total > 0).then(|| Finding::ok("load", observation).warning(advice))
 }
 
 pub(super) fn open_files(subject: &str, limit: Option<u64>) -> Finding {

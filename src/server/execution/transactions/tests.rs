@@ -232,14 +232,7 @@ fn soon() -> Instant {
 
 fn caller(sequence: u64, attempt: u32) -> Caller {
     let attempt = Attempt { session: 1, sequence, answered_below: 1, attempt, request: None };
-    Caller {
-        principal: "ada".into(),
-        attempt: Some(attempt),
-        deadline: soon(),
-        fence: None,
-        audit_entry: None,
-        permit: None,
-    }
+    Caller { attempt: Some(attempt), ..Caller::new("ada".into(), soon()) }
 }
 
 fn without_session() -> Caller {

@@ -52,15 +52,12 @@ use self::{
     },
 };
 use super::{
-    request::{Head, Payload, Reply},
+    request::{Head, Origin, Payload, Reply},
     transaction::TRANSACTION,
 };
-use crate::{
-    execution::permissions::Grantee,
-    protocol::{
-        FRAME_BYTES,
-        timeout::{TIMEOUT, time_allowed},
-    },
+use crate::protocol::{
+    FRAME_BYTES,
+    timeout::{TIMEOUT, time_allowed},
 };
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -72,6 +69,12 @@ pub struct Forwarded {
     pub principal: Principal,
 }
 
+/// An anonymous caller's connection to the node that received the call, unique within the cluster. An extension of forwarded calls.
+#[derive(Clone, Copy)]
+pub(crate) struct ForwardedConnection(pub(crate) u64);
+
+/// The header with that connection's number on its node. It only selects a queue, so it needs no checksum.
+const CONNECTION: HeaderName = HeaderName::from_static("x-meshstore-connection");
 /// The header of a forwarded call with its principal.
 const FORWARDED: HeaderName = HeaderName::from_static("x-meshstore-forwarded");
 
@@ -133,7 +136,7 @@ pub(crate) struct Peer<'f> {
 impl Peer<'_> {
     pub(crate) async fn call(self, head: &Head, payload: Payload) -> Result<Reply, Status> {
         let Self { forwarder, id, member } = self;
-        let response = forwarder.send(id, &member, head.origin.grantee(), head.to_http(payload.into_body())).await;
+        let response = forwarder.send(id, &member, &head.origin, head.to_http(payload.into_body())).await;
         Reply::from_http(response?)
     }
 }
@@ -155,7 +158,7 @@ impl Forwarder {
         &self,
         id: NodeId,
         member: &Member,
-        caller: Grantee,
+        origin: &Origin,
         request: Request<Body>,
     ) -> Result<Response<Body>, Error> {
         tracing::debug!(leader = id, "passed on to the leader");
@@ -167,6 +170,7 @@ impl Forwarder {
         let (mut parts, body) = request.into_parts();
         let timeout = time_allowed(&parts.headers)?;
         let deadline = Instant::now() + timeout;
+        let caller = origin.grantee();
         let principal = caller.principal.to_string();
         // The extensions describe the connection to this node, and mean nothing on the next one.
         parts.extensions = Extensions::new();
@@ -174,6 +178,7 @@ impl Forwarder {
         self.rewrite_headers(&mut parts.headers, id, member, &principal, timeout)?;
         roles::put(&mut parts.headers, &principal, caller.roles);
         seal_headers(parts.uri.path(), &mut parts.headers);
+        parts.headers.insert(CONNECTION, origin.anonymous_connection().into());
         let number = HeaderValue::from(self.peers.next_call());
         parts.headers.insert(CALL, number.clone());
         let sent = SendProgress::default();
@@ -343,8 +348,14 @@ fn with_checksum<R>(response: Response<R>, number: Option<HeaderValue>) -> Respo
 }
 
 fn accept<B>(request: &mut Request<B>) -> Result<Forwarded, Status> {
-    if request.extensions().get::<Caller>().is_none() {
+    let Some(&Caller { node, .. }) = request.extensions().get() else {
         return Err(Status::permission_denied("only nodes of this cluster may forward calls"));
+    };
+    if let Some(number) =
+        request.headers_mut().remove(CONNECTION).and_then(|value| value.to_str().ok()?.parse::<u64>().ok())
+    {
+        // Each node counts its connections from 1, so the node's id goes into the upper bits.
+        request.extensions_mut().insert(ForwardedConnection(node.reverse_bits() ^ number));
     }
     let path = request.uri().path().to_owned();
     // Proxies may shorten the remaining time, so the checksum does not cover it. But no node sends a malformed one.

@@ -33,7 +33,7 @@ impl Interceptor for CountProposals {
 
 fn caller() -> Caller {
     let deadline = Instant::now() + Duration::from_secs(120);
-    Caller { principal: "ada".into(), attempt: None, deadline, fence: None, audit_entry: None, permit: None }
+    Caller::new("ada".into(), deadline)
 }
 
 #[tokio::test]

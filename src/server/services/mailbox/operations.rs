@@ -234,8 +234,7 @@ mod tests {
         let single = SingleNode::start().await;
         let node = &single.running.node;
         let deadline = Instant::now() + Duration::from_secs(120);
-        let caller =
-            Caller { principal: "ada".into(), attempt: None, deadline, fence: None, audit_entry: None, permit: None };
+        let caller = Caller::new("ada".into(), deadline);
         let session = node.open_session("ada".into(), 60_000, deadline).await.unwrap();
         let meshes = MeshCache::default();
         for sequence in 1..=20 {

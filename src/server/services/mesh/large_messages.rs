@@ -288,9 +288,8 @@ impl Upload {
         let node = Arc::clone(node);
         let deadline = call.deadline;
         // The fence guards the message, and not its chunks: a fenced caller must still be able to abandon them.
-        let principal = call.principal.clone();
-        let caller =
-            Caller { principal, attempt: None, deadline, fence: None, audit_entry: None, permit: call.permit.clone() };
+        let caller = Caller::new(call.principal.clone(), deadline);
+        let caller = Caller { connection: call.connection, permit: call.permit.clone(), ..caller };
         // Created before the proposal, so that an upload is also abandoned if its beginning has an unknown outcome.
         let upload = Self(Proposer { node, caller, id: UploadId(random) });
         upload.0.propose(large::begin(upload.0.id, announced), deadline).await.map_err(not_applied)?;

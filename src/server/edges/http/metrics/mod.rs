@@ -7,7 +7,7 @@ mod mail;
 use meshstore_api::model::health::{Health, MeshHealth, NodeState};
 use meshstore_domain::presence::{health::Observer, meshes::Meshes};
 use meshstore_node::{Counts, Node, Status, WatchCounts};
-use meshstore_platform::metrics::{Text, resident_bytes};
+use meshstore_platform::metrics::{Text, label, resident_bytes};
 
 use super::MetricSources;
 use crate::{backup::Backups, execution::blocking, services};
@@ -139,6 +139,10 @@ fn write_log(node: &Node, status: &Status, counts: &Counts, text: &mut Text) {
     ];
     counters(text, totals);
     let measures = node.measures();
+    text.head("writes_shed_total", "counter", "Writes that this node refused as an overloaded leader, by principal.");
+    for (principal, count) in measures.shedding.totals() {
+        text.value("writes_shed_total", &label("principal", &principal), count);
+    }
     let histograms = [
         ("log_sync_seconds", "Latency of fdatasync on the log.", node.log_syncs()),
         (

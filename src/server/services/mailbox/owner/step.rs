@@ -33,7 +33,9 @@ pub(super) enum Ended {
 /// Proposes the write of a plan, to which the rules of all writes were applied.
 pub(super) async fn propose(node: Arc<Node>, call: Box<ReceiveCall>, mut plan: Box<Plan>) -> Ended {
     let Write { guards, transaction, .. } = std::mem::take(&mut plan.write);
-    let proposed = Core::propose(node.as_ref(), call.caller.request(guards, transaction), call.caller.deadline).await;
+    let mut request = call.caller.request(guards, transaction);
+    request.source.consumes_mail = true;
+    let proposed = Core::propose(node.as_ref(), request, call.caller.deadline).await;
     let result = proposed.and_then(|proposed| match proposed.outcome {
         Outcome::Raced => Ok(None),
         outcome => Ok(Some(Meaning::default().translate(outcome, None)?.revision)),
@@ -69,7 +71,7 @@ pub(super) async fn release(node: &Node, mailbox: String, token: u64) {
     // Under another leader, a retry may have returned these messages.
     let term = Some(node.applied_term());
     let release = async {
-        // Proposals are applied in order, so after this one the outcome of the claim is known.
+        // The write with the claim has ended, so it was withdrawn or is in an earlier entry. After this one its outcome is known.
         node.propose(Request::own(Vec::new(), Transaction::default()), deadline).await?;
         let claims = Claims::new(mailbox, Vec::new())?;
         let write = settle::release(&node.local_view_until(deadline)?, &claims, Some(Claimant::Token(token)), 0)?;

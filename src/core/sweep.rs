@@ -34,8 +34,30 @@ pub enum Step {
 
 /// Background work in steps, each of which reads a bounded part of the state.
 pub trait Sweep: Send {
-    /// Takes the next step. After an error the sweep is started again.
+    /// Takes the next step.
     fn step(&mut self, context: &SweepContext<'_>) -> Result<Step>;
-    /// Starts again from the beginning, because a proposal failed or another node was leader in between.
-    fn begin_anew(&mut self);
+
+    /// The last step has failed, or its proposal was not applied. The sweep keeps its position, since starting over could lose the same
+    /// race forever. It must only make sure that it comes back to that work.
+    fn after_failure(&mut self) {}
+
+    /// Forgets what it has learned, because another node was leader in between.
+    fn begin_anew(&mut self) {}
+}
+
+/// A sweep that remembers nothing.
+impl<F: Fn(&SweepContext<'_>) -> Result<Step> + Send> Sweep for F {
+    fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
+        self(context)
+    }
+}
+
+/// How many records a pass may read in vain without a longer pause.
+const FREE_READS: u64 = 1_000;
+/// The pause for each further one, in milliseconds. A read takes some microseconds, so rescans use about a thousandth of a core.
+const PAUSE_PER_READ_MS: u64 = 10;
+
+/// How long a sweep waits before it reads again what it has found to need nothing, in milliseconds.
+pub fn rescan_pause_ms(reads: u64) -> u64 {
+    reads.saturating_sub(FREE_READS) * PAUSE_PER_READ_MS
 }

@@ -92,9 +92,6 @@ impl Sweep for AgeMarks {
         let guard = Compare::written_at(key(), view.record(&key())?.map_or(0, |record| record.mod_revision));
         Ok(Step::Propose(vec![guard], Transaction::blind(vec![Operation::Put { key: key(), put: Put::value(value) }])))
     }
-
-    /// Nothing to reset: a job that still lacks a mark requests it again.
-    fn begin_anew(&mut self) {}
 }
 
 impl Ages {

@@ -26,7 +26,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use meshstore_api::{error::Fault, model::audit::Rules};
-use meshstore_core::View;
+use meshstore_core::sweep::{Step, SweepContext};
 use meshstore_domain::{
     audit::{Chain, seal::Seals},
     documents, kv, mesh,
@@ -82,7 +82,7 @@ use crate::{
         logins::Logins,
     },
     protocol::methods::HEALTH_PREFIX,
-    services::{documents::query_stats::QueryStats, insight::size_samples},
+    services::documents::query_stats::QueryStats,
 };
 
 /// How long open calls may continue after the node was told to stop.
@@ -256,14 +256,15 @@ async fn serve_until(
     };
     running.node.spawn_sweep("DNS records of services", publish);
     if let Some(schedule) = schedule {
-        background.spawn(schedule.run(running.node.clone()));
+        schedule.remove_trial_directories();
+        background.spawn(running.node.clone().run_job("scheduled backups", schedule));
     }
     if config.retires {
         let expiry = DocumentExpiry { archives, audited: config.cluster.audit };
-        background.spawn(expiry.run(running.node.clone()));
+        background.spawn(running.node.clone().run_job("retention of documents", expiry.into_job(&running.node)));
     }
     background.spawn(services::erasure::run(running.node.clone()));
-    background.spawn(size_samples::run(running.node.clone()));
+    running.node.spawn_sweep("samples of the sizes of collections", documents::collection::growth::sweep);
     background.spawn(transactions.run(running.node.clone()));
     background.spawn(trail.clone().run(running.node.clone()));
     let (drain, drained) = watch::channel(false);
@@ -300,13 +301,8 @@ fn forwarded_calls(
 
 /// Registers the background jobs of the layers, which run while the node is the leader.
 pub fn start_leader_jobs(node: &Node, audited: Rules) {
-    let roll_back_overdue = |view: &View| {
-        let Some(rollback) = topology::confirm::overdue(view)? else { return Ok(None) };
-        let write = meshstore_domain::presence::end_before(view, &rollback)?.unwrap_or(rollback);
-        Ok(Some((write.guards, write.transaction)))
-    };
     let marks = start_age_marks(node);
-    node.spawn_leader_job("rollback of unconfirmed changes", Arc::new(roll_back_overdue));
+    node.spawn_sweep("rollback of unconfirmed changes", roll_back_overdue);
     node.spawn_sweep("reclaim of large messages", mesh::large::Reclaim::default());
     node.spawn_sweep("retention of messages", mesh::retention::Trim::with_marks(marks.clone()));
     node.spawn_sweep("listing of messages", mesh::message::CompleteIndexes::default());
@@ -316,8 +312,7 @@ pub fn start_leader_jobs(node: &Node, audited: Rules) {
     }
     node.spawn_sweep("reclaim of publications", mesh::mailbox::topics::ReclaimPublications::default());
     node.spawn_sweep("queueing of stored messages", mesh::mailbox::backfill::Backfill);
-    let move_mail = |view: &View| Ok(mesh::mailbox::moves::step(view)?.map(|write| (write.guards, write.transaction)));
-    node.spawn_leader_job("unfinished moves of mail", Arc::new(move_mail));
+    node.spawn_sweep("unfinished moves of mail", mesh::mailbox::moves::sweep);
     node.spawn_sweep("suspensions of removed nodes", mesh::mailbox::suspension::EndSuspensions::default());
     node.spawn_sweep("trimming of discards", mesh::mailbox::discarded::TrimDiscards);
     node.spawn_sweep("upkeep of meshes", Upkeep::of_meshes());
@@ -332,6 +327,16 @@ pub fn start_leader_jobs(node: &Node, audited: Rules) {
     node.spawn_sweep("erasure", meshstore_domain::erasure::Erase::with_marks(marks.clone()));
     node.spawn_sweep("seals of audited changes", Seals::with_marks(Chain::Changes, audited, marks.clone()));
     node.spawn_sweep("seals of audited reads", Seals::with_marks(Chain::Reads, audited, marks));
+}
+
+/// The sweep that rolls back the changes of a topology that were not confirmed in time.
+fn roll_back_overdue(context: &SweepContext<'_>) -> meshstore_api::Result<Step> {
+    const PAUSE_MS: u64 = 500;
+    let view = (context.view)()?;
+    let Some(rollback) = topology::confirm::overdue(&view)? else { return Ok(Step::Rest(PAUSE_MS)) };
+    tracing::info!("rolling back a change of a topology that was not confirmed");
+    let write = meshstore_domain::presence::end_before(&view, &rollback)?.unwrap_or(rollback);
+    Ok(Step::Propose(write.guards, write.transaction))
 }
 
 async fn shut_down(

@@ -31,7 +31,7 @@ use meshstore_domain::{
     Write,
     mesh::{
         large::{self, Assembled, Assembly, Content, Reclaim, UploadId},
-        message,
+        mailbox, message,
         retention::{self, Trim},
     },
 };
@@ -167,6 +167,7 @@ impl Case {
 
     /// Applies a write and returns its revision. Asserts that a refused write changes nothing.
     fn done(&mut self, write: Write) -> Result<u64> {
+        let write = mailbox::enqueue(&self.replica.view(), write)?;
         let before = self.stands();
         let (outcome, _) = self.replica.propose(write.guards, Action::Transact(write.transaction));
         let decided = write.meaning.translate(outcome, None);

@@ -61,9 +61,6 @@ impl Sweep for Erase {
             }
         })
     }
-
-    /// Data that was found clean stays clean, even across leader changes.
-    fn begin_anew(&mut self) {}
 }
 
 impl Erase {

@@ -5,7 +5,7 @@
 //! engines would be sent `n` times.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::{Arc, Mutex, OnceLock, PoisonError},
 };
 
@@ -82,7 +82,7 @@ type CachedRanks = HashMap<(Option<String>, String), Arc<Ranks>>;
 impl Meshes {
     /// Reads all meshes in one pass.
     pub fn read(view: &View) -> Result<Self> {
-        let mut meshes = Self { revision: view.revision(), by_id: BTreeMap::new() };
+        let mut meshes = Self::default();
         let mut mesh_ids = HashMap::new();
         // In id order, nodes come before routes.
         for_each_record(view, item::SCOPE, |key, record| {
@@ -111,17 +111,47 @@ impl Meshes {
             graph.presences.insert(item::id_of(key), stored.into_info(item::id_of(key), record));
             Ok(())
         })?;
-        for_each_record(view, links::SCOPE, |key, record| {
-            let reports = links::decode(view, key, record)?;
-            meshes.entry(&reports.mesh_id).graph.links.insert(item::id_of(key), reports.links);
-            Ok(())
-        })?;
         for_each_record(view, engine::SCOPE, |key, record| {
             let engine = StoredEngine::decode(view, key, record)?;
             meshes.entry(&engine.mesh_id).engines.insert(item::id_of(key), engine);
             Ok(())
         })?;
+        meshes.read_links(view)?;
         Ok(meshes)
+    }
+
+    /// Catches up with a view. Link reports are frequent, and are applied in place; any other change has everything read again.
+    /// `last_change` returns the revision at which a scope was last changed, as of the view or later.
+    pub fn update(&mut self, view: &View, last_change: impl Fn(ScopeId) -> u64) -> Result<()> {
+        let changed: Vec<ScopeId> = SCOPES.into_iter().filter(|scope| last_change(*scope) > self.revision).collect();
+        match changed[..] {
+            [] => {}
+            [links::SCOPE] => self.read_links(view)?,
+            _ => *self = Self::read(view)?,
+        }
+        Ok(())
+    }
+
+    /// Decodes the link reports that are newer than this snapshot, drops those that are gone, and moves it to the view's revision.
+    fn read_links(&mut self, view: &View) -> Result<()> {
+        let mut reporters = HashSet::new();
+        for_each_record(view, links::SCOPE, |key, record| {
+            reporters.insert(item::id_of(key));
+            if record.mod_revision > self.revision {
+                let reports = links::decode(view, key, record)?;
+                let mesh = self.entry(&reports.mesh_id);
+                mesh.graph.links.insert(item::id_of(key), reports.links);
+                mesh.forget_paths();
+            }
+            Ok(())
+        })?;
+        for mesh in self.by_id.values_mut() {
+            if mesh.graph.links.extract_if(.., |node_id, _| !reporters.contains(node_id)).count() > 0 {
+                mesh.forget_paths();
+            }
+        }
+        self.revision = view.revision();
+        Ok(())
     }
 
     fn entry(&mut self, mesh_id: &str) -> &mut Mesh {
@@ -241,6 +271,14 @@ impl Mesh {
     /// Whether a node that is present forwards mail. One that has joined without a runner may have a loop of its own.
     pub(super) fn forwards(&self, node_id: &str) -> bool {
         self.engines.get(node_id).is_none_or(|engine| engine.has_handler)
+    }
+
+    /// Drops all that was computed from the links.
+    fn forget_paths(&mut self) {
+        self.hops = OnceLock::new();
+        self.all_hops = OnceLock::new();
+        self.routes = Mutex::default();
+        self.ranks = Mutex::default();
     }
 
     fn hops(&self) -> &HopTable {

@@ -120,9 +120,7 @@ impl Sweep for Upkeep {
         self.tasks.iter_mut().for_each(|task| task.observe(account));
         if self.tasks.iter().any(|task| task.is_due) {
             let view = (context.view)()?;
-            if meshes::SCOPES.iter().any(|scope| account(scope).last_revision > self.meshes.revision()) {
-                self.meshes = Meshes::read(&view)?;
-            }
+            self.meshes.update(&view, |scope| account(&scope).last_revision)?;
             // A task whose proposals keep failing must not starve the others.
             self.tasks.rotate_left(1);
             for task in self.tasks.iter_mut().filter(|task| task.is_due) {
@@ -256,6 +254,4 @@ impl<F: Fn() -> u64 + Send> Sweep for ReuseLinks<F> {
         })?;
         Ok(if reports == 0 { Step::Rest(IDLE_PAUSE_MS) } else { Step::Propose(write.guards, write.transaction) })
     }
-
-    fn begin_anew(&mut self) {}
 }

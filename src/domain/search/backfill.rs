@@ -134,8 +134,7 @@ impl<T: BackfillTarget> Sweep for Build<T> {
         Ok(Step::Propose(batch.compares, Transaction::blind(batch.operations)))
     }
 
-    fn begin_anew(&mut self) {
-        self.idle_at = None;
+    fn after_failure(&mut self) {
         self.max_updates = (self.max_updates / 4).max(1);
     }
 }

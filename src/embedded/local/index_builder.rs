@@ -60,7 +60,7 @@ impl<B: Sweep> IndexBuilder<B> {
             Some(Ok(Step::Next)) => Duration::ZERO,
             Some(Ok(Step::Rest(_))) => IDLE_WAIT,
             Some(Err(_)) | None => {
-                self.build.begin_anew();
+                self.build.after_failure();
                 RETRY_WAIT
             }
         }

@@ -77,6 +77,4 @@ impl Sweep for ResultSweep {
         let deletion = if stored.count == 0 { None } else { node.next_result_deletion()? };
         Ok(deletion.map_or(Step::Rest(SWEEP_INTERVAL_MS), |deletion| Step::Propose(vec![], deletion)))
     }
-
-    fn begin_anew(&mut self) {}
 }

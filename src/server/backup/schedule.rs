@@ -22,13 +22,14 @@ use meshstore_api::{
     model::{Outcome, ReadMode},
     proto::v1::RunningBackup,
 };
+use meshstore_core::sweep::Step;
 use meshstore_domain::{
     Write,
     backups::{
         Backup, CLAIM_MS, Due, Failures, Ledger, Trial, {self},
     },
 };
-use meshstore_node::{Node, Request, recover};
+use meshstore_node::{Job, Node, Request, recover};
 use meshstore_platform::{
     Environment,
     config::{
@@ -123,6 +124,26 @@ pub struct Schedule {
     status: Backups,
 }
 
+/// Runs the backups and test restores that are due.
+impl Job for Schedule {
+    async fn step(&mut self, node: &Node) -> Result<Step> {
+        match self.run_due(node).await {
+            Ok(()) => self.status.clear_blocker(),
+            Err(error) => {
+                let failed = Failures { times: 1, at_ms: node.wall_ms(), node: node.id(), why: error.to_string() };
+                if self.status.record_blocker(self.empty_ledger(node), failed) {
+                    tracing::warn!(%error, "a scheduled backup could not be made; trying again");
+                }
+            }
+        }
+        Ok(Step::Rest(meshstore_api::model::millis(CHECK_INTERVAL)))
+    }
+
+    fn begin_anew(&mut self) {
+        self.status.clear_blocker();
+    }
+}
+
 impl Schedule {
     /// The schedule in the configuration; `None` if it has none. `status` receives the backups' progress.
     ///
@@ -137,24 +158,6 @@ impl Schedule {
         Ok(Some(Self { environment, config: backup, recipients, key, data_dir, status }))
     }
 
-    /// Runs the backups and test restores that are due, while this node is the leader.
-    pub async fn run(self, node: Node) {
-        self.remove_trial_directories();
-        loop {
-            sleep(CHECK_INTERVAL).await;
-            let result = if node.leads().is_some() { self.run_due(&node).await } else { Ok(()) };
-            match result {
-                Ok(()) => self.status.clear_blocker(),
-                Err(error) => {
-                    let failed = Failures { times: 1, at_ms: node.wall_ms(), node: node.id(), why: error.to_string() };
-                    if self.status.record_blocker(self.empty_ledger(&node), failed) {
-                        tracing::warn!(%error, "a scheduled backup could not be made; trying again");
-                    }
-                }
-            }
-        }
-    }
-
     fn every_ms(&self) -> u64 {
         u64::try_from(self.config.every.as_millis()).unwrap_or(u64::MAX)
     }
@@ -165,7 +168,7 @@ impl Schedule {
     }
 
     /// Removes what interrupted test restores left.
-    fn remove_trial_directories(&self) {
+    pub fn remove_trial_directories(&self) {
         let disk = &self.environment.disk;
         let names = disk.list(&self.data_dir).unwrap_or_default();
         for name in names.iter().filter(|name| name.starts_with(TRIAL_PREFIX)) {

@@ -88,7 +88,7 @@ impl Case {
         }
     }
 
-    /// Applies a sweep's proposal and checks what it deleted. Returns `false`, and restarts the sweep, if it lost a race.
+    /// Applies a sweep's proposal and checks what it deleted. Returns `false`, and tells the sweep, if it lost a race.
     pub(super) fn swept(&mut self, reclaim: bool, guards: Vec<Compare>, transaction: Transaction) -> bool {
         let is_expected = |operation: &Operation| match operation {
             Operation::Delete { .. } => true,
@@ -105,9 +105,9 @@ impl Case {
             Outcome::Raced => {
                 assert_eq!(self.stands(), before);
                 if reclaim {
-                    self.reclaim.begin_anew()
+                    self.reclaim.after_failure()
                 } else {
-                    self.trim.begin_anew()
+                    self.trim.after_failure()
                 }
                 return false;
             }
@@ -177,10 +177,12 @@ impl Case {
         let mut ids = BTreeSet::new();
         for (mailbox, mut messages) in mailboxes {
             let rule = self.rule(mailbox).unwrap_or_default();
-            messages.retain(|kept| !is_aged(rule, kept, self.replica.wall_ms));
             messages.sort_by_key(|kept| kept.place());
             let most = rule.max_count.map_or(usize::MAX, |count| usize::try_from(count).unwrap_or(usize::MAX));
-            ids.extend(messages.iter().rev().take(most).map(|kept| kept.message.id.clone()));
+            // Messages leave in order of arrival, even if a clock that was set back has made a later one look older.
+            let newest = messages.iter().skip(messages.len().saturating_sub(most));
+            let kept = newest.skip_while(|kept| is_aged(rule, kept, self.replica.wall_ms));
+            ids.extend(kept.map(|kept| kept.message.id.clone()));
         }
         ids
     }

@@ -14,7 +14,11 @@ use meshstore_api::{
         transaction::{Compare, Operation, Put},
     },
 };
-use meshstore_core::{View, scope::Account};
+use meshstore_core::{
+    View,
+    scope::Account,
+    sweep::{Step, SweepContext},
+};
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
@@ -56,15 +60,27 @@ fn key(day: u64) -> Key {
     SCOPE.key(&u32::try_from(day).unwrap_or(u32::MAX).to_be_bytes())
 }
 
+/// The leader's sweep, which takes today's sample if it is missing.
+pub fn sweep(context: &SweepContext<'_>) -> Result<Step> {
+    const PAUSE_MS: u64 = 1_000;
+    let view = (context.view)()?;
+    if context.wall_ms == 0 || !is_due(&view, context.wall_ms)? {
+        return Ok(Step::Rest(PAUSE_MS));
+    }
+    let sizes = all(&view)?.into_iter().map(|(name, scope)| (name, (context.account)(scope)));
+    let write = sample(&view, context.wall_ms, sizes.collect())?;
+    Ok(Step::Propose(write.guards, write.transaction))
+}
+
 /// Whether today's sample is still missing. Without collections there is nothing to sample.
-pub fn is_due(view: &View, now_ms: u64) -> Result<bool> {
+fn is_due(view: &View, now_ms: u64) -> Result<bool> {
     let is_missing = view.record(&key(now_ms / DAY_MS))?.is_none();
     Ok(is_missing && !view.records(ScopeId::new(keyspace::COLLECTIONS, NO_SCOPE), &[], None, 1)?.is_empty())
 }
 
 /// Stores today's sample unless it already exists, and deletes the oldest samples beyond the limit. `sizes` pairs each
 /// collection's name with its account.
-pub fn sample(view: &View, now_ms: u64, mut sizes: Vec<(String, Account)>) -> Result<Write> {
+pub(crate) fn sample(view: &View, now_ms: u64, mut sizes: Vec<(String, Account)>) -> Result<Write> {
     sizes.sort_by_key(|(_, account)| std::cmp::Reverse(account.bytes));
     sizes.truncate(MAX_COLLECTIONS);
     sizes.sort_by(|(one, _), (other, _)| one.cmp(other));

@@ -44,7 +44,7 @@ fn has(store: &Store, text: &str) -> bool {
 /// Runs a backfill for two documents, so that its cursor is the personal id, and deletes that document.
 fn stop_at_deleted_document(store: &mut Store, mut job: impl Sweep) {
     for _ in 0..2 {
-        (0..4).for_each(|_| job.begin_anew());
+        (0..4).for_each(|_| job.after_failure());
         let view = || Ok(store.0.view(9));
         let account = |_| Account { last_revision: 5, ..Account::default() };
         let step = job.step(&SweepContext { view: &view, wall_ms: 0, account: &account }).unwrap();

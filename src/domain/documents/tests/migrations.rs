@@ -53,7 +53,7 @@ impl Store {
     fn step(&mut self) -> bool {
         let mut job = migration::Migrate::default();
         let view = || Ok(self.0.view(9));
-        (0..4).for_each(|_| job.begin_anew());
+        (0..4).for_each(|_| job.after_failure());
         let account = |_| Account { last_revision: 5, ..Account::default() };
         match job.step(&SweepContext { view: &view, wall_ms: 0, account: &account }).unwrap() {
             Step::Propose(_, transaction) => self.0.apply(transaction.then),

@@ -88,7 +88,7 @@ impl Store {
                 Step::Rest(_) => return,
             }
             // Makes each step as small as possible.
-            (0..4).for_each(|_| build.begin_anew());
+            (0..4).for_each(|_| build.after_failure());
         }
     }
 

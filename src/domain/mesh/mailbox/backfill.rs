@@ -52,8 +52,6 @@ impl Sweep for Backfill {
         let Write { guards, transaction, .. } = next_batch(&view)?;
         Ok(Step::Propose(guards, transaction))
     }
-
-    fn begin_anew(&mut self) {}
 }
 
 /// Gives entries to the next messages, and saves the cursor or marks the backfill as done.

@@ -178,8 +178,6 @@ impl Sweep for TrimDiscards {
         let deletions = oldest.into_iter().map(|(key, _)| Operation::Delete { key }).collect();
         Ok(Step::Propose(Vec::new(), Transaction::blind(deletions)))
     }
-
-    fn begin_anew(&mut self) {}
 }
 
 fn value(view: &View, counter: Option<&Record>) -> Result<u64> {

@@ -1,4 +1,4 @@
-//! Puts the messages that a write stores into their queues. Every such write passes through here, whichever call created it.
+//! Keeps the queues in step with the messages that a write stores or deletes. Every such write passes through here, whichever call created it.
 
 use std::collections::BTreeMap;
 
@@ -34,10 +34,11 @@ pub(super) fn stores_messages(write: &Write) -> bool {
 }
 
 /// Gives each message that a write stores its position in the queue. A message starts out ready, unless the write has
-/// chosen another state.
+/// chosen another state. Unblocks the successors of the messages that it deletes.
 ///
 /// Errors: `ResourceExhausted` if a mailbox is full and refuses senders.
 pub fn enqueue(view: &View, mut write: Write) -> Result<Write> {
+    ordering::unblock_after_deletions(view, &mut write)?;
     if !stores_messages(&write) {
         return Ok(write);
     }

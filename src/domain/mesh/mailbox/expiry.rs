@@ -109,8 +109,4 @@ impl Sweep for Expire {
         let write = enqueue(&view, write)?;
         Ok(if expired.is_empty() { Step::Next } else { Step::Propose(write.guards, write.transaction) })
     }
-
-    /// Keeps the scan position. A step fails if a consumer has changed one of its messages; the next pass finds the
-    /// rest of them.
-    fn begin_anew(&mut self) {}
 }

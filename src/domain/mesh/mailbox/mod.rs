@@ -37,6 +37,7 @@ mod expiry;
 pub mod handover;
 pub mod metered;
 pub mod moves;
+pub(super) mod oldest;
 mod ordering;
 pub mod outbox_cursor;
 pub mod purge;

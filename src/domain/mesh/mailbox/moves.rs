@@ -9,7 +9,10 @@ use meshstore_api::{
         transaction::{Compare, Operation},
     },
 };
-use meshstore_core::View;
+use meshstore_core::{
+    View,
+    sweep::{Step, SweepContext},
+};
 use meshstore_store::codec;
 use serde::Deserialize;
 
@@ -42,6 +45,13 @@ enum MailMove {
 /// Moves share their scope with tombstones, and sort before them.
 pub(super) fn are_done(view: &View) -> Result<bool> {
     Ok(!view.has_any(SCOPE, &[], Some(PREFIX))?)
+}
+
+/// The leader's sweep, which finishes the moves.
+pub fn sweep(context: &SweepContext<'_>) -> Result<Step> {
+    const PAUSE_MS: u64 = 1_000;
+    let write = step(&(context.view)()?)?;
+    Ok(write.map_or(Step::Rest(PAUSE_MS), |write| Step::Propose(write.guards, write.transaction)))
 }
 
 /// The next step; `None` if all moves are finished.

@@ -9,22 +9,22 @@
 //!
 //! Blocking is only an optimisation. A message that follows the head is *blocked*: it is not in the ready index, so
 //! consumers need not skip it. Its sender blocks it if that is safe, and otherwise the first consumer that encounters
-//! it does. The write that removes a head unblocks its successor. Deletions that are unaware of queues cannot, so
-//! [`Unblock`] does it afterwards.
+//! it does. The write that removes a head unblocks its successor. [`Unblock`] finds the rest, such as a successor that arrived while
+//! that write was on its way.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, iter};
 
 use meshstore_api::{
-    Result,
+    Result, limits,
     model::{
         Key, ScopeId,
-        keyspace::{self, INDEX_MESSAGE_BLOCKED, INDEX_MESSAGE_IN_TRANSIT, INDEX_MESSAGE_ORDER},
-        transaction::Compare,
+        keyspace::{self, INDEX_MESSAGE_BLOCKED, INDEX_MESSAGE_CLAIMED, INDEX_MESSAGE_IN_TRANSIT, INDEX_MESSAGE_ORDER},
+        transaction::{Compare, Operation},
     },
 };
 use meshstore_core::{
     View,
-    sweep::{Step, Sweep, SweepContext},
+    sweep::{Step, Sweep, SweepContext, rescan_pause_ms},
     view::IndexEntry,
 };
 
@@ -35,7 +35,7 @@ use super::{
 use crate::{
     Write,
     list::{self, Range},
-    mesh::message::index,
+    mesh::message::{self, index},
 };
 
 const ORDER: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_ORDER);
@@ -43,7 +43,7 @@ const IN_TRANSIT: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_IN_TRA
 const BLOCKED: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_BLOCKED);
 /// The shortest pause between two passes, in milliseconds.
 const PAUSE_MS: u64 = 1_000;
-/// The pause grows by one millisecond per this many examined keys.
+/// If a head may be gone, the pause grows by only one millisecond per this many examined keys.
 const KEYS_PER_PAUSE_MS: u64 = 5;
 /// How many keys a step examines.
 const STEP_KEYS: u64 = 200;
@@ -108,14 +108,61 @@ pub(super) fn arrives_blocked(view: &View, write: &mut Write, key: &Key, arrivin
 /// Extends `write` to unblock the next message of each ordering key in `leaving`, the messages that the write deletes,
 /// overwrites, moves away or dead-letters.
 pub(super) fn unblock_successors(view: &View, write: &mut Write, leaving: &[QueuedMessage]) -> Result<()> {
+    for successor in successors(view, write, leaving)? {
+        match successor.entry.state {
+            State::Blocked => unblock(write, &successor),
+            // A consumer may be about to block it.
+            State::Ready => successor.guard(write),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Extends `write` to unblock what follows the messages that it deletes without holding their claims.
+pub(super) fn unblock_after_deletions(view: &View, write: &mut Write) -> Result<()> {
+    let mut deleted = write.transaction.then.iter().filter_map(|operation| match operation {
+        Operation::Delete { key } if key.scope() == message::TABLE.scope() => Some(key),
+        _ => None,
+    });
+    let Some(first) = deleted.next() else { return Ok(()) };
+    let is_claim =
+        |guard: &Compare| matches!(guard, Compare::HasEntry { entry, .. } if entry.scope == INDEX_MESSAGE_CLAIMED);
+    let is_acknowledgement = write.guards.iter().any(is_claim);
+    // Within a transaction, this read would conflict with all keyed mail.
+    if is_acknowledgement || !view.committed().has_any(BLOCKED, &[], None)? {
+        return Ok(());
+    }
+    let mut leaving = Vec::new();
+    let mut bytes = 0;
+    for key in iter::once(first).chain(deleted).take(limits::MAILBOX_BATCH) {
+        let Some(message) = QueuedMessage::read(view, key.clone())? else { continue };
+        bytes += message.record.value.len();
+        leaving.push(message);
+        if bytes >= BATCH_BYTES {
+            break;
+        }
+    }
+    let successors = successors(view, write, &leaving)?;
+    successors.iter().filter(|next| next.entry.state == State::Blocked).for_each(|next| unblock(write, next));
+    Ok(())
+}
+
+/// The first message of each ordering key in `leaving` that stays, except blocked ones that `write` changes already.
+fn successors(view: &View, write: &Write, leaving: &[QueuedMessage]) -> Result<Vec<QueuedMessage>> {
     let keyed = || leaving.iter().filter(|message| !message.entry.ordering_key.is_empty());
     let leaving_keys: BTreeSet<&Key> = keyed().map(|message| &message.key).collect();
     let groups: BTreeSet<_> =
         keyed().map(|message| (message.entry.ordering_mailbox(), &message.entry.ordering_key)).collect();
+    let mut successors = Vec::new();
     if groups.is_empty() {
-        return Ok(());
+        return Ok(successors);
     }
-    let written: BTreeSet<Key> = write.written_keys().cloned().collect();
+    let reindexed = write.transaction.then.iter().filter_map(|operation| match operation {
+        Operation::Reindex { key, .. } => Some(key),
+        _ => None,
+    });
+    let written: BTreeSet<&Key> = write.written_keys().chain(reindexed).collect();
     let mut bytes = 0;
     for (mailbox, ordering_key) in groups {
         let mut range = with_key(mailbox, ordering_key);
@@ -130,17 +177,14 @@ pub(super) fn unblock_successors(view: &View, write: &mut Write, leaving: &[Queu
         let Some(successor) = successor else { continue };
         let successor = QueuedMessage::at(view, &successor)?;
         bytes += successor.record.value.len();
-        match successor.entry.state {
-            State::Blocked if !written.contains(&successor.key) => unblock(write, &successor),
-            // A consumer may be about to block it.
-            State::Ready => successor.guard(write),
-            _ => {}
+        if successor.entry.state != State::Blocked || !written.contains(&successor.key) {
+            successors.push(successor);
         }
         if bytes >= BATCH_BYTES {
             break;
         }
     }
-    Ok(())
+    Ok(successors)
 }
 
 fn unblock(write: &mut Write, message: &QueuedMessage) {
@@ -153,18 +197,52 @@ pub struct Unblock {
     /// The first position that was not examined yet.
     from: Vec<u8>,
     examined_keys: u64,
-    /// The revision of the last change to any message with an ordering key, as of the start of the last pass.
-    last_change: Option<u64>,
+    /// How long it has rested since the last pass, in milliseconds.
+    rested_ms: u64,
+    /// The state at the start of the last pass; `None` if that has left something undone.
+    seen: Option<KeyedMail>,
+}
+
+/// What the core knows of all messages with an ordering key.
+#[derive(Clone, Copy, Debug)]
+struct KeyedMail {
+    count: u64,
+    /// The revisions of the last change to any of them, and to the blocked ones.
+    last_change: u64,
+    last_blocked_change: u64,
+}
+
+impl Unblock {
+    /// A pass reads all blocked keys. While they only wait, and other keyed mail merely passes through, it is rare.
+    fn is_pass_due(&self, now: KeyedMail) -> bool {
+        let may_have_lost_head =
+            |seen: KeyedMail| now.count < seen.count || now.last_blocked_change != seen.last_blocked_change;
+        match self.seen {
+            Some(seen) if seen.last_change == now.last_change => false,
+            Some(seen) if !may_have_lost_head(seen) => self.rested_ms >= rescan_pause_ms(self.examined_keys),
+            _ => self.rested_ms >= self.examined_keys / KEYS_PER_PAUSE_MS,
+        }
+    }
+
+    fn rest(&mut self) -> Step {
+        self.rested_ms += PAUSE_MS;
+        Step::Rest(PAUSE_MS)
+    }
 }
 
 impl Sweep for Unblock {
     fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
         if self.from.is_empty() {
-            let changed = |scope| (context.account)(scope).last_revision;
-            let last_change = changed(ORDER).max(changed(IN_TRANSIT)).max(changed(BLOCKED));
-            if (context.account)(BLOCKED).count == 0 || self.last_change.replace(last_change) == Some(last_change) {
-                return Ok(Step::Rest(PAUSE_MS));
+            let [queued, in_transit, blocked] = [ORDER, IN_TRANSIT, BLOCKED].map(context.account);
+            let now = KeyedMail {
+                count: queued.count + in_transit.count,
+                last_change: queued.last_revision.max(in_transit.last_revision).max(blocked.last_revision),
+                last_blocked_change: blocked.last_revision,
+            };
+            if blocked.count == 0 || !self.is_pass_due(now) {
+                return Ok(self.rest());
             }
+            *self = Self { seen: Some(now), ..Self::default() };
         }
         let view = (context.view)()?;
         let mut write = Write::default();
@@ -190,7 +268,11 @@ impl Sweep for Unblock {
             return Ok(Step::Next);
         }
         self.from.clear();
-        Ok(Step::Rest(PAUSE_MS + std::mem::take(&mut self.examined_keys) / KEYS_PER_PAUSE_MS))
+        Ok(self.rest())
+    }
+
+    fn after_failure(&mut self) {
+        self.seen = None;
     }
 
     fn begin_anew(&mut self) {

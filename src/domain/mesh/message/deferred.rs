@@ -60,10 +60,6 @@ impl Sweep for CompleteIndexes {
         let Write { guards, transaction: Transaction { then, .. }, .. } = write;
         Ok(if then.is_empty() { Step::Next } else { Step::Propose(guards, Transaction::blind(then)) })
     }
-
-    /// Keeps the scan position. A step fails if a consumer takes one of its messages. Starting over would race with the
-    /// same consumer again, and never make progress.
-    fn begin_anew(&mut self) {}
 }
 
 impl CompleteIndexes {

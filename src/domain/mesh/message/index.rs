@@ -56,7 +56,12 @@ impl Parties {
 
 /// The receiver of a message, read from its index entries.
 pub(in crate::mesh) fn receiver_of(entries: &[Entry]) -> Option<String> {
-    first_name(&entries.iter().find(|entry| matches!(entry.scope, INDEX_MESSAGE_TO | INDEX_MESSAGE_UNLISTED))?.key)
+    first_name(&receiver_entry(entries)?.key)
+}
+
+/// The entry by receiver, among those of a message.
+pub(in crate::mesh) fn receiver_entry(entries: &[Entry]) -> Option<&Entry> {
+    entries.iter().find(|entry| matches!(entry.scope, INDEX_MESSAGE_TO | INDEX_MESSAGE_UNLISTED))
 }
 
 /// The name with which an entry key begins.
@@ -106,20 +111,6 @@ pub(in crate::mesh) fn with_prefix(entry_key: &[u8]) -> Range {
     let start = position_prefix(entry_key);
     let end = prefix_end(&start);
     Range { start, end }
-}
-
-/// Up to `limit` entries by receiver and time, of listed and unlisted messages.
-pub(in crate::mesh) fn by_receiver(
-    view: &View,
-    start: &[u8],
-    end: Option<&[u8]>,
-    limit: usize,
-) -> Result<Vec<IndexEntry>> {
-    let mut found = view.entries(INDEX_MESSAGE_TO, start, end, limit)?;
-    found.extend(view.entries(INDEX_MESSAGE_UNLISTED, start, end, limit)?);
-    found.sort_by(|a, b| a.position.cmp(&b.position));
-    found.truncate(limit);
-    Ok(found)
 }
 
 /// Calls `visit` with the entries of an index in a range, until it returns false.

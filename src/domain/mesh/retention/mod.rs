@@ -2,13 +2,14 @@
 //!
 //! A mailbox holds the messages to one receiver. The [age](crate::ages) of a message is the time since it was last
 //! stored. If there are too many messages, the *oldest* are deleted: those with the lowest revision, and among the
-//! messages of one transaction those with the lowest id. A message's own timestamp is used for neither, since only its
+//! messages of one transaction those that were sent first. A message's own timestamp is used for neither, since only its
 //! sender knows the unit. [`Trim`] applies the rules on the leader in the background, within about a second if there is
 //! little to scan.
 //!
 //! A rule is a part of a mailbox's [settings], and is stored in the same record.
 
-mod oldest;
+mod excess;
+mod rules;
 mod trim;
 
 use meshstore_api::{

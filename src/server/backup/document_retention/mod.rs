@@ -31,6 +31,7 @@ use meshstore_api::{
     },
     redact,
 };
+use meshstore_core::sweep::Step;
 use meshstore_domain::{
     Write,
     ages::AgeMarks,
@@ -41,14 +42,14 @@ use meshstore_domain::{
     },
     refusal,
 };
-use meshstore_node::{Node, Request};
-use tokio::time::{Instant, sleep};
+use meshstore_node::{Job, Node, Request};
+use tokio::time::Instant;
 
 use self::stretches::Stretches;
 use super::Archives;
 
 /// How often a leader checks whether a pass is due.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL_MS: u64 = 1_000;
 /// How long one proposal may take.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The shortest and the longest pause between two passes through a collection.
@@ -86,23 +87,38 @@ struct CollectionState {
     stretches: Stretches,
 }
 
-impl DocumentExpiry {
-    /// Runs the passes that are due, while this node is the leader.
-    pub async fn run(self, node: Node) {
-        let marks = start_age_marks(&node);
-        let mut states = HashMap::new();
-        let mut checked_at_ms = 0;
-        loop {
-            sleep(CHECK_INTERVAL).await;
-            let now_ms = node.earliest_wall_ms();
-            // The remembered quiet stretches are invalid once the clock has been set back.
-            let is_set_back = now_ms < std::mem::replace(&mut checked_at_ms, now_ms);
-            if node.leads().is_none() || now_ms == 0 || is_set_back {
-                states.clear();
-            } else if let Err(error) = self.run_due(&node, &marks, &mut states).await {
-                tracing::debug!(error = redact::error(&error), "looking for expired documents failed; trying again");
-            }
+/// A running [`DocumentExpiry`].
+struct ExpiryJob {
+    expiry: DocumentExpiry,
+    marks: AgeMarks,
+    /// By the name of the collection.
+    states: HashMap<String, CollectionState>,
+    /// The wall time of the last step.
+    wall_ms: u64,
+}
+
+impl Job for ExpiryJob {
+    async fn step(&mut self, node: &Node) -> Result<Step> {
+        let now_ms = node.earliest_wall_ms();
+        // The remembered quiet stretches are invalid once the clock has been set back.
+        let is_set_back = now_ms < std::mem::replace(&mut self.wall_ms, now_ms);
+        if now_ms == 0 || is_set_back {
+            self.begin_anew();
+        } else {
+            self.expiry.run_due(node, &self.marks, &mut self.states).await?;
         }
+        Ok(Step::Rest(CHECK_INTERVAL_MS))
+    }
+
+    fn begin_anew(&mut self) {
+        self.states.clear();
+    }
+}
+
+impl DocumentExpiry {
+    /// The job that runs the passes that are due.
+    pub fn into_job(self, node: &Node) -> impl Job + use<> {
+        ExpiryJob { expiry: self, marks: start_age_marks(node), states: HashMap::new(), wall_ms: 0 }
     }
 
     /// Runs the passes that are due. `states` is keyed by collection name.

@@ -59,10 +59,8 @@ impl MeshCache {
 
     /// The current meshes. If they are large, a slightly stale cached copy may be returned.
     pub(in crate::services) fn recent(&self, node: &Node) -> Result<Arc<Meshes>> {
-        match self.cached() {
-            Some(Cached { meshes, read_at }) if millis(read_at.elapsed()) < meshes.max_lag_ms() => Ok(meshes),
-            _ => self.current(node),
-        }
+        let recent = self.cached().filter(|cached| millis(cached.read_at.elapsed()) < cached.meshes.max_lag_ms());
+        recent.map_or_else(|| self.current(node), |cached| Ok(cached.meshes))
     }
 
     /// The meshes, including every change that this node has applied.
@@ -77,7 +75,16 @@ impl MeshCache {
             if let Some(meshes) = usable() {
                 return Ok(meshes);
             }
-            let meshes = Arc::new(Meshes::read(&node.local_view()?)?);
+            let view = node.local_view()?;
+            // Meshes that a call still uses cannot be updated, so then they are read again.
+            let outdated = self.cached.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let meshes = match outdated.and_then(|cached| Arc::into_inner(cached.meshes)) {
+                Some(mut meshes) => {
+                    meshes.update(&view, |scope| node.last_change(&[scope]))?;
+                    Arc::new(meshes)
+                }
+                None => Arc::new(Meshes::read(&view)?),
+            };
             let cached = Cached { meshes: Arc::clone(&meshes), read_at: Instant::now() };
             *self.cached.lock().unwrap_or_else(PoisonError::into_inner) = Some(cached);
             Ok(meshes)

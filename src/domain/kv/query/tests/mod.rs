@@ -138,7 +138,7 @@ impl Kv {
                 Step::Rest(_) => return steps,
             }
             // Simulates failed steps, so that the next one is as small as possible.
-            (0..4).for_each(|_| build.begin_anew());
+            (0..4).for_each(|_| build.after_failure());
         }
         unreachable!()
     }

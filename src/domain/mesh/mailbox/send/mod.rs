@@ -203,14 +203,16 @@ impl OutgoingMail {
             discards: Discards::default(),
             forwarded: BTreeSet::new(),
             copies: 0,
+            subscriptions: subscriptions::ReadRanges::default(),
         };
         let mut receipts = Vec::with_capacity(self.mail.len());
         for (index, prepared) in self.mail.iter().enumerate() {
             receipts.push(sending.add(prepared).map_err(|error| locate_error(self.field, index, error))?);
         }
-        let WriteBuilder { mut write, discards, .. } = sending;
+        let WriteBuilder { mut write, discards, subscriptions, .. } = sending;
         if self.publishes() {
-            write.guards.extend([subscriptions::guard(view), policy::unchanged(view)]);
+            write.guards.extend(subscriptions.guards(view));
+            write.guards.push(policy::unchanged(view));
         }
         discards.add_to(view, &mut write)?;
         Ok((write, receipts))
@@ -294,6 +296,8 @@ struct WriteBuilder<'a> {
     forwarded: BTreeSet<&'a Key>,
     /// The number of copies of publications so far.
     copies: usize,
+    /// The subscriptions on which the publications depend.
+    subscriptions: subscriptions::ReadRanges,
 }
 
 impl WriteBuilder<'_> {
@@ -412,7 +416,7 @@ impl WriteBuilder<'_> {
     ) -> Result<MailReceipt> {
         let subject = &shared.envelope.subject;
         let mesh = owners::mesh_of(self.view, &shared.from, &self.context.mesh)?;
-        let subscribers = subscriptions::subscribers(self.view, mesh.as_deref(), subject)?;
+        let subscribers = subscriptions::subscribers(self.view, mesh.as_deref(), subject, &mut self.subscriptions)?;
         self.copies += subscribers.len();
         if self.copies > limits::PUBLISHED_COPIES {
             return Err(Error::Refused(format!(

@@ -1,5 +1,8 @@
 //! Deletes the publications that have no copies left. Copies are created only together with their publication, so no
 //! new one can appear later.
+//!
+//! A pass reads all publications. So while many wait for their subscribers, the next begins only once the mail has changed in
+//! proportion, or after a [long pause](rescan_pause_ms).
 
 use meshstore_api::{
     Result,
@@ -11,7 +14,7 @@ use meshstore_api::{
 };
 use meshstore_core::{
     View,
-    sweep::{Step, Sweep, SweepContext},
+    sweep::{Step, Sweep, SweepContext, rescan_pause_ms},
 };
 
 use crate::{
@@ -27,8 +30,8 @@ use crate::{
 
 /// The shortest pause between two passes, in milliseconds. A publication stays for at least this long, so that watchers see it.
 const PAUSE_MS: u64 = 2_000;
-/// The pause grows by one millisecond per this many publications that are still in use.
-const PUBLICATIONS_PER_PAUSE_MS: u64 = 10;
+/// A pass is due after one change per this many publications that are still in use. That bounds the garbage, and the reads per change.
+const PUBLICATIONS_PER_CHANGE: u64 = 4;
 /// How many publications a step examines.
 const STEP_PUBLICATIONS: usize = 512;
 /// How many are read at once.
@@ -44,28 +47,41 @@ pub struct ReclaimPublications {
     old_revision: u64,
     /// The revision of the last change to any message, as of the start of the last pass.
     last_change: u64,
-    /// Whether that pass kept a publication only because it was recent.
-    has_kept_recent: bool,
-    /// How many publications with copies this pass has seen.
+    /// How many publications that pass kept only because they were recent.
+    kept_recent: u64,
+    /// How many publications with copies the last pass has seen.
     in_use: u64,
+    /// When it began, and the numbers of messages and of publications at its end.
+    began_at_ms: u64,
+    messages: u64,
+    publications: u64,
 }
 
 impl Sweep for ReclaimPublications {
     fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
+        let messages = (context.account)(message::TABLE.scope());
+        let publications = (context.account)(PUBLICATIONS).count;
         if !self.is_in_pass {
-            let last_change = (context.account)(message::TABLE.scope()).last_revision;
-            let is_settled = last_change == self.last_change && !self.has_kept_recent;
-            if is_settled || (context.account)(PUBLICATIONS).count == 0 {
+            let is_settled = messages.last_revision == self.last_change && self.kept_recent == 0;
+            let changes = self.messages.saturating_sub(messages.count) + publications.saturating_sub(self.publications);
+            let is_due = changes + self.kept_recent >= self.in_use / PUBLICATIONS_PER_CHANGE
+                || context.wall_ms.abs_diff(self.began_at_ms) >= rescan_pause_ms(self.in_use);
+            if is_settled || !is_due || publications == 0 {
                 return Ok(Step::Rest(PAUSE_MS));
             }
-            self.last_change = last_change;
-            self.has_kept_recent = false;
+            self.last_change = messages.last_revision;
+            self.began_at_ms = context.wall_ms;
+            self.kept_recent = 0;
+            self.in_use = 0;
+            self.is_in_pass = true;
         }
         let view = (context.view)()?;
         let step = self.examine(&view, self.old_revision)?;
-        self.is_in_pass = !matches!(step, Step::Rest(_));
-        if !self.is_in_pass {
+        if matches!(step, Step::Rest(_)) {
+            self.is_in_pass = false;
             self.old_revision = view.revision();
+            self.messages = messages.count;
+            self.publications = publications;
         }
         Ok(step)
     }
@@ -92,7 +108,7 @@ impl ReclaimPublications {
                 examined += 1;
                 bytes += record.value.len();
                 if record.mod_revision > until_revision {
-                    self.has_kept_recent = true;
+                    self.kept_recent += 1;
                 } else if has_copies(view, &key)? {
                     self.in_use += 1;
                 } else {
@@ -102,7 +118,7 @@ impl ReclaimPublications {
         }
         if examined == 0 {
             self.from.clear();
-            return Ok(Step::Rest(PAUSE_MS + std::mem::take(&mut self.in_use) / PUBLICATIONS_PER_PAUSE_MS));
+            return Ok(Step::Rest(PAUSE_MS));
         }
         if deletions.is_empty() {
             return Ok(Step::Next);

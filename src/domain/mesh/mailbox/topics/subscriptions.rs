@@ -1,7 +1,7 @@
 //! Subscriptions, and finding those that match a subject.
 //!
 //! Their keys begin with the pattern, so the keyspace is a trie of tokens. A publication walks it along its own tokens and the
-//! wildcards, and never reads a subscription that does not match.
+//! wildcards, and never reads a subscription that does not match. It is guarded by the [ranges](ReadRanges) that it has read.
 //!
 //! A subscription delivers only while its subscriber may read the subject. The subscriber is the payload of the subscription's
 //! index entry, which the previous release ignores, so subscribing needs no feature level during a rolling upgrade.
@@ -50,6 +50,8 @@ pub const SCOPE: ScopeId = ScopeId::new(keyspace::SUBSCRIPTIONS, keyspace::NO_SC
 const END_OF_PATTERN: char = '\0';
 /// How many subscriptions are read at once.
 const READ_BATCH: usize = 1_000;
+/// A write that has read more ranges is guarded by all subscriptions.
+const MAX_GUARDED_RANGES: usize = 512;
 
 /// The value of a subscription. Frozen.
 #[derive(Serialize, Deserialize)]
@@ -162,9 +164,24 @@ fn put(subscription: &Subscription, subscriber: Option<&Holder>, moved_at: u64) 
     Operation::Put { key: key(mailbox, subject), put }
 }
 
-/// A guard that fails if any subscription was created or deleted after the view's revision.
-pub(in crate::mesh::mailbox) fn guard(view: &View) -> Compare {
-    Compare::unchanged_since(SCOPE, view.revision())
+/// The key prefixes under which publications have looked for subscriptions, each with the number that they found.
+#[derive(Default)]
+pub(in crate::mesh::mailbox) struct ReadRanges(BTreeMap<String, u64>);
+
+impl ReadRanges {
+    /// The guards that fail if a subscription in these ranges was created, changed or deleted after the view's revision.
+    pub(in crate::mesh::mailbox) fn guards(self, view: &View) -> Vec<Compare> {
+        let since = view.revision();
+        // The counts of an open transaction would include its own subscriptions.
+        if self.0.len() > MAX_GUARDED_RANGES || view.is_uncommitted() {
+            return vec![Compare::unchanged_since(SCOPE, since)];
+        }
+        let guard = |(prefix, count): (String, u64)| {
+            let start = SCOPE.key(prefix.as_bytes());
+            Compare::Unchanged { end: prefix_end(start.as_bytes()).unwrap_or_default(), start, count, since }
+        };
+        self.0.into_iter().map(guard).collect()
+    }
 }
 
 /// Checks a subscription. Errors: `InvalidArgument`.
@@ -292,6 +309,7 @@ pub(in crate::mesh::mailbox) fn subscribers(
     view: &View,
     mesh: Option<&Mesh>,
     subject: &str,
+    ranges: &mut ReadRanges,
 ) -> Result<BTreeMap<String, Admission>> {
     let mut subscribers = BTreeMap::new();
     let read = |subject: &str| Rule { permission: Permission::Read, resource: Resource::subjects(subject) };
@@ -299,12 +317,15 @@ pub(in crate::mesh::mailbox) fn subscribers(
         // Otherwise creating a mesh would open subjects to those who may read them with or without its name.
         let mut needed = vec![read(subject)];
         needed.extend((matched != subject).then(|| read(&matched)));
-        for pattern in candidate_patterns(view, &matched)? {
-            let mut start = format!("{pattern}{END_OF_PATTERN}").into_bytes();
+        for pattern in candidate_patterns(view, &matched, ranges)? {
+            let prefix = format!("{pattern}{END_OF_PATTERN}");
+            let mut start = prefix.clone().into_bytes();
             let end = prefix_end(&start);
+            let mut count = 0;
             while subscribers.len() <= limits::PUBLISHED_COPIES {
                 let records = view.records(SCOPE, &start, end.as_deref(), READ_BATCH)?;
                 let next = records.get(READ_BATCH - 1).map(|(last, _)| successor(&last.user_bytes()));
+                count += records.len() as u64;
                 for (key, record) in records {
                     let found = LoadedSubscription::decode(view, key, &record)?;
                     if path.leads_to(view, &found)? {
@@ -316,13 +337,14 @@ pub(in crate::mesh::mailbox) fn subscribers(
                 let Some(next) = next else { break };
                 start = next;
             }
+            ranges.0.insert(prefix, count);
         }
     }
     Ok(subscribers)
 }
 
 /// The patterns that match a subject, except those with a prefix that no subscription has.
-fn candidate_patterns(view: &View, subject: &str) -> Result<Vec<String>> {
+fn candidate_patterns(view: &View, subject: &str, ranges: &mut ReadRanges) -> Result<Vec<String>> {
     let mut patterns = Vec::new();
     let mut prefixes = vec![String::new()];
     let mut tokens = subject.split(SEPARATOR).peekable();
@@ -335,7 +357,9 @@ fn candidate_patterns(view: &View, subject: &str) -> Result<Vec<String>> {
                     continue;
                 }
                 let longer = format!("{prefix}{next}{SEPARATOR}");
-                if !view.records(SCOPE, longer.as_bytes(), prefix_end(longer.as_bytes()).as_deref(), 1)?.is_empty() {
+                if view.records(SCOPE, longer.as_bytes(), prefix_end(longer.as_bytes()).as_deref(), 1)?.is_empty() {
+                    ranges.0.insert(longer, 0);
+                } else {
                     prefixes.push(longer);
                 }
             }
@@ -432,7 +456,7 @@ mod tests {
                 pairs.put(write);
                 expected.extend(matches(&pattern, &subject).then_some(subscription.mailbox));
             }
-            let found = subscribers(&pairs.view(1), None, &subject.join(".")).unwrap();
+            let found = subscribers(&pairs.view(1), None, &subject.join("."), &mut ReadRanges::default()).unwrap();
             prop_assert!(found.keys().eq(&expected), "{found:?} instead of {expected:?}");
         }
     }

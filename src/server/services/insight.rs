@@ -1,7 +1,5 @@
 //! The `Insight` service: how collections are used and grow, how long their documents are kept, and their archives.
 
-pub mod size_samples;
-
 use std::sync::Arc;
 
 use meshstore_api::{

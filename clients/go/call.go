@@ -21,7 +21,9 @@ const (
 	firstBackoff           = 20 * time.Millisecond
 	maxBackoff             = time.Second
 	maxRetryAfter          = 5 * time.Second
-	largeRequestBytes      = 64 << 10
+	// maxReserve is the most of a call's time that is kept for its attempts while it queues in the client.
+	maxReserve        = 2 * time.Second
+	largeRequestBytes = 64 << 10
 )
 
 // call is the retry loop of one request. All attempts share one deadline. Each gets only part of the time, so that a hung node
@@ -158,6 +160,7 @@ func (c *call) attempt(send sender) *Error {
 	cancel()
 	if err == nil {
 		c.last.markAlive()
+		c.client.retries.recordSuccess()
 		c.client.cluster.refreshIfDue()
 		return nil
 	}
@@ -311,11 +314,35 @@ func (c *call) waitToRetry(err *Error) *Error {
 	defer timer.Stop()
 	select {
 	case <-timer.C:
-		return nil
+		return c.waitForRetryBudget(err)
 	case <-c.ctx.Done():
 	case <-c.client.life.Done():
 	}
 	return c.interrupted()
+}
+
+// queueingContext ends when the call may no longer queue in the client. One that began later would probably time out, with an unknown
+// outcome.
+func (c *call) queueingContext() (context.Context, context.CancelFunc) {
+	deadline, _ := c.ctx.Deadline()
+	return context.WithDeadline(c.ctx, deadline.Add(-clamp(c.budget*2/3, 0, maxReserve)))
+}
+
+// waitForRetryBudget waits for a token, if the store is overloaded. A call with an unknown outcome is exempt, since only a retry can
+// tell what has happened.
+func (c *call) waitForRetryBudget(err *Error) *Error {
+	if err.Cause != CauseOverloaded || c.mayHaveApplied {
+		return nil
+	}
+	ctx, cancel := c.queueingContext()
+	defer cancel()
+	switch {
+	case c.client.retries.take(ctx):
+		return nil
+	case c.client.interruption(c.ctx) != nil:
+		return c.interrupted()
+	}
+	return c.finalError(err)
 }
 
 // mayGetNewCredentials reports whether the latest attempt was rejected for credentials that may change before the next.

@@ -60,6 +60,7 @@ type shared struct {
 	session  sessionHolder
 	cursors  cursorOwners
 	cleanups cleanups
+	retries  retryBudget
 }
 
 // Connect connects to the cluster specified by a connection string; see ParseConfig. For TLS use ConnectConfig.
@@ -98,6 +99,7 @@ func NewClient(config Config) (*Client, error) {
 	life, end := context.WithCancel(context.Background())
 	client := &Client{shared: &shared{life: life, end: end, config: config}, deadline: config.Deadline, read: config.Read}
 	client.session.opening = newSemaphore()
+	client.retries = newRetryBudget()
 	client.cluster, err = newCluster(life, config)
 	if err != nil {
 		end()

@@ -55,9 +55,9 @@ func (c *call) runInSession(send func(ctx context.Context, to *endpoint, attempt
 		if err != nil {
 			return err
 		}
-		sequence, ok := session.take(c.ctx)
-		if !ok {
-			return c.interrupted()
+		sequence, refusal := c.takeSequence(session)
+		if refusal != nil {
+			return refusal
 		}
 		var attempts uint32
 		err = c.run(func(ctx context.Context, to *endpoint) *Error {
@@ -76,6 +76,22 @@ func (c *call) runInSession(send func(ctx context.Context, to *endpoint, attempt
 			return err
 		}
 	}
+}
+
+// takeSequence waits for a number in the window of a session, for as long as the call may queue.
+func (c *call) takeSequence(session *session) (uint64, *Error) {
+	ctx, cancel := c.queueingContext()
+	defer cancel()
+	if sequence, ok := session.take(ctx); ok {
+		return sequence, nil
+	}
+	if c.client.interruption(c.ctx) != nil {
+		return 0, c.interrupted()
+	}
+	full := errorf(ErrResourceExhausted, "this client writes faster than the store commits: %d earlier writes are still pending",
+		sessionWindow)
+	full.Cause, full.RetryAfter = CauseOverloaded, retryProbeInterval
+	return 0, full
 }
 
 // get returns the session, and opens one if there is none.
@@ -137,12 +153,16 @@ func (h *sessionHolder) keepAlive(life context.Context, client *Client, session 
 	}
 }
 
-// take returns the next number. It waits while the window is full, and returns false if the context ends first.
+// take returns the next number. It waits while the window is full, and then returns false if the context ends first.
 func (s *session) take(ctx context.Context) (uint64, bool) {
 	select {
 	case s.window <- struct{}{}:
-	case <-ctx.Done():
-		return 0, false
+	default:
+		select {
+		case s.window <- struct{}{}:
+		case <-ctx.Done():
+			return 0, false
+		}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -220,6 +220,7 @@ impl Builder {
             endpoints: Endpoints::new(&self.endpoints, pool_settings)?,
             session: Session::new(self.session_ttl),
             jitter: Jitter::new(self.seed),
+            retry_budget: Default::default(),
             trace_ids: Jitter::new(self.seed.map(u64::reverse_bits)),
             failed_writes: Default::default(),
             cleanups: Default::default(),

@@ -36,6 +36,7 @@ pub(crate) struct Shared {
     pub(crate) credentials: Arc<CredentialProvider>,
     pub(crate) session: Session,
     pub(crate) jitter: backoff::Jitter,
+    pub(crate) retry_budget: crate::transport::retry_budget::RetryBudget,
     /// Generates the trace ids of calls. Separate from `jitter`, so that generating ids does not alter seeded backoffs.
     pub(crate) trace_ids: backoff::Jitter,
     pub(crate) failed_writes: crate::transaction::FailedWrites,

@@ -6,7 +6,7 @@
 //! (`liveness.rs`): restarted elsewhere, a long query would never end. Two kinds of writes also continue as long as
 //! their node is the leader and has a quorum: a write by filter, which runs a query first, and a large write, which may
 //! have to cross slow links. Other writes take long only if something is wrong, and are retried. The client waits
-//! between attempts, longer each time, with jitter.
+//! between attempts, longer each time, with jitter. Under overload it also stays within a [budget](super::retry_budget).
 //!
 //! What matters about a failed attempt of a write is whether it may have been executed. *Certainly not* (no connection, or a
 //! node refused it): it can always be repeated. *Perhaps* (the connection broke, or a timeout): this is remembered in
@@ -17,7 +17,9 @@ use std::{error::Error as _, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use meshstore_api::{
-    Error, Result, limits,
+    Error, Result,
+    error::Cause,
+    limits,
     model::{isolation::TRANSACTION, millis, session::Attempt, trace::TraceParent},
     proto::{
         error_from_status,
@@ -49,6 +51,8 @@ use crate::Client;
 const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 const MAX_FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(5);
+/// The most of a call's time that is kept for its attempts while it queues in the client.
+const MAX_RESERVE: Duration = Duration::from_secs(2);
 /// The writes that select documents by a filter, and may therefore take as long as a query.
 const WRITES_BY_FILTER: [&str; 3] =
     ["/meshstore.v1.Broker/Update", "/meshstore.v1.Broker/FindAndUpdate", "/meshstore.v1.Broker/DeleteDocuments"];
@@ -151,6 +155,11 @@ impl<'a> Call<'a> {
         self.deadline
     }
 
+    /// Until when the call may queue in the client. One that began later would probably time out, with an unknown outcome.
+    pub(super) fn latest_start(&self) -> Instant {
+        self.deadline - MAX_RESERVE.min(self.budget * 2 / 3)
+    }
+
     /// The timeout of the next attempt, whose message has `size` bytes. Errors: the message is too large; no time is left.
     pub(super) fn prepare_attempt(&self, size: usize) -> Result<Duration> {
         if size > limits::CLIENT_DECODE_BYTES {
@@ -220,6 +229,7 @@ impl<'a> Call<'a> {
         let (error, failure_kind) = match tokio::time::timeout(hard_timeout, response).await.ok().flatten() {
             Some(Ok(response)) => {
                 endpoint.record_success();
+                self.client.shared.retry_budget.record_success();
                 return Ok(response.into_inner());
             }
             // A status without a source was sent by the node, so the node is alive, whatever the status says.
@@ -381,6 +391,12 @@ impl<'a> Call<'a> {
             _ => jitter.backoff(self.attempts),
         };
         tokio::time::sleep_until(self.deadline.min(Instant::now() + wait.min(self.budget))).await;
+        // A call with an unknown outcome is exempt, since only a retry can tell what has happened.
+        if error.cause() == Cause::Overloaded && !self.may_have_applied {
+            let may_retry =
+                Instant::now() < self.deadline && self.client.shared.retry_budget.take(self.latest_start()).await;
+            return if may_retry { Ok(()) } else { Err(error) };
+        }
         if Instant::now() < self.deadline {
             return Ok(());
         }

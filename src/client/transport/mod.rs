@@ -22,6 +22,7 @@ pub(crate) mod liveness;
 pub(crate) mod multiplex;
 pub(crate) mod pool;
 pub(crate) mod requests;
+pub(crate) mod retry_budget;
 pub(crate) mod rpc;
 pub(crate) mod session;
 mod unary;

@@ -164,6 +164,7 @@ impl Client {
                 match write.attempt(&mut call, Some(sequence.next_attempt())).await {
                     Ok(response) => return Ok(response),
                     Err(Error::SessionExpired { .. }) => break sequence.session(),
+                    // Even a refused attempt keeps the sequence: a batch may have added its writes to its transaction.
                     Err(error) => call.wait_to_retry(error).await?,
                 }
             };

@@ -17,6 +17,7 @@ use std::{
 
 use meshstore_api::{
     Error, Result,
+    error::Cause,
     model::{millis, session::Attempt},
     proto::v1,
 };
@@ -35,6 +36,8 @@ use crate::{Client, Shared};
 /// The maximum distance between the lowest pending sequence and the next. It must stay below the 1,024 outcomes that the
 /// store keeps.
 const WINDOW: u64 = 1_000;
+/// When a caller that got no sequence should retry, in milliseconds.
+const RETRY_AFTER_MS: u64 = 100;
 
 /// The session of a client. It is opened by the first write.
 pub(crate) struct Session {
@@ -74,14 +77,14 @@ impl Session {
         Self { ttl, open: Mutex::default(), opening: tokio::sync::Mutex::default() }
     }
 
-    /// Takes a sequence number for a call. Waits while too many are pending.
+    /// Takes a sequence number for a call. Waits while too many are pending. Errors: `ResourceExhausted` if that takes too long.
     pub(crate) async fn next_sequence(&self, client: &Client, call: &Call<'_>) -> Result<SequenceGuard> {
         let deadline = call.deadline();
         let deadline_exceeded = |_| call.deadline_exceeded("waiting for a slot in the session");
         loop {
             let open = lock(&self.open).clone();
             if let Some(open) = open {
-                return timeout_at(deadline, open.next_sequence()).await.map_err(deadline_exceeded);
+                return timeout_at(call.latest_start(), open.next_sequence()).await.map_err(|_| window_full());
             }
             // One caller opens the session while the others wait. If it gives up, the next one tries.
             let _opening = timeout_at(deadline, self.opening.lock()).await.map_err(deadline_exceeded)?;
@@ -112,6 +115,11 @@ impl Session {
     pub(crate) fn take(&self) -> Option<u64> {
         lock(&self.open).take().map(|open| open.id)
     }
+}
+
+fn window_full() -> Error {
+    let reason = format!("this client writes faster than the store commits: {WINDOW} earlier writes are still pending");
+    Error::ResourceExhausted { cause: Cause::Overloaded, reason, retry_after_ms: RETRY_AFTER_MS }
 }
 
 impl OpenSession {

@@ -35,6 +35,7 @@ import type { ClusterOptions } from '../../options.js';
 import { currentTrace } from '../../trace.js';
 import { backoffMs, onAbort, sleep } from '../../waiting.js';
 import { Patience } from './patience.js';
+import { MAX_RESERVE_MS, PROBE_INTERVAL_MS, RetryBudget } from './retry-budget.js';
 import { checkCredentials, TokenSource } from './token.js';
 
 const DEADLINE_MS = 10_000;
@@ -73,6 +74,7 @@ type Exchange<R> = (
 ) => Promise<R>;
 
 export class Nodes {
+  readonly #retries = new RetryBudget();
   readonly deadlineMs: number;
   readonly #all: Node[];
   readonly #options: ClusterOptions;
@@ -155,9 +157,11 @@ export class Nodes {
           timeoutMs: remainingMs(call),
           headers: { ...headers, ...authorization },
         };
-        return await node.patience.watch(attempt, isLast ? Infinity : silenceMs, () =>
+        const response = await node.patience.watch(attempt, isLast ? Infinity : silenceMs, () =>
           exchange(node.transport, options),
         );
+        this.#retries.recordSuccess();
+        return response;
       } catch (thrown) {
         call.signal?.throwIfAborted();
         const error = errorAt(node, thrown);
@@ -169,6 +173,8 @@ export class Nodes {
         if (attempt.signal.aborted) silences += 1;
         if (!(error instanceof Conflict || error instanceof QuotaExceeded)) this.failOverFrom(node);
         await this.#waitForNextAttempt(error, call, failures);
+        // A call with an unknown outcome is exempt, since only a retry can tell what has happened.
+        if (error.details.cause === 'OVERLOADED' && !call.mayHaveApplied) await this.#waitForRetryBudget(error, call);
       } finally {
         stopListening();
       }
@@ -178,6 +184,15 @@ export class Nodes {
   deadlineExceeded(call: Call, waitingFor: string): DeadlineExceeded {
     const details = { waiting_for: waitingFor, may_have_applied: String(call.mayHaveApplied) };
     return new DeadlineExceeded(`deadline of ${this.deadlineMs} ms passed, waiting for ${waitingFor}`, details);
+  }
+
+  /** Throws the refusal if no retry is allowed while there is time for one. */
+  async #waitForRetryBudget(refusal: MeshstoreError, call: Call): Promise<void> {
+    const latestStart = call.deadlineAt - Math.min((this.deadlineMs * 2) / 3, MAX_RESERVE_MS);
+    while (!this.#retries.take()) {
+      if (performance.now() + PROBE_INTERVAL_MS > latestStart) throw refusal;
+      await sleep(Math.random() * PROBE_INTERVAL_MS, signalsOf(call));
+    }
   }
 
   async #waitForNextAttempt(error: MeshstoreError, call: Call, failures: number): Promise<void> {

@@ -57,6 +57,8 @@ impl PeerListener {
             .http2_keepalive_timeout(Some(KEEP_ALIVE))
             .initial_stream_window_size(Some(1 << 20))
             .initial_connection_window_size(Some(8 << 20))
+            // A follower forwards the calls of all its clients on one connection, which their timeouts must not close.
+            .http2_max_pending_accept_reset_streams(Some(usize::MAX))
             .layer(identity_layer)
             .add_routes(routes)
             .serve_with_incoming_shutdown(net::incoming(listener), async move {

@@ -139,6 +139,8 @@ fn protocols() -> Builder<TokioExecutor> {
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT)
         .max_concurrent_streams(limits::STREAMS_PER_CONNECTION)
+        // After a pause, all calls that have timed out arrive already cancelled. They must not close the connection for the others.
+        .max_pending_accept_reset_streams(limits::STREAMS_PER_CONNECTION as usize)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         // The remaining frames of a refused request count as local error resets, and refusals must not close the
         // connection of a busy client.

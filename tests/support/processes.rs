@@ -184,9 +184,9 @@ impl Cluster {
         let at = self.nodes.iter().position(|node| node.id == id).unwrap();
         let mut node = self.nodes.remove(at);
         if node.process.is_some() {
-            assert_eq!(node.exit().await.code(), Some(1), "{}", node.log());
+            assert_eq!(node.exit().await.code(), Some(2), "{}", node.log());
         }
-        let message = node.refusal(1).await;
+        let message = node.refusal(2).await;
         assert!(message.contains(&format!("node {id} was removed from cluster ")), "{message}");
         node
     }

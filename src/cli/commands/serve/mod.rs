@@ -2,6 +2,7 @@
 
 mod bootstrap_check;
 pub(super) mod config_marker;
+mod repeats;
 mod setup;
 mod sighup;
 mod welcome;
@@ -10,7 +11,7 @@ use std::{
     env,
     io::{self, IsTerminal},
     os::unix::process::CommandExt,
-    process,
+    process, thread,
     time::Duration,
 };
 
@@ -20,10 +21,10 @@ use meshstore_node::Node;
 use meshstore_platform::config::{Config, Engine, Flags, Log};
 use meshstore_server::Hooks;
 use opentelemetry::KeyValue;
-use tracing_subscriber::{EnvFilter, filter::LevelFilter};
+use tracing_subscriber::{EnvFilter, filter::LevelFilter, layer::SubscriberExt, util::SubscriberInitExt};
 
 pub(super) use self::setup::{FILE, LAST_ID, NodeArgs, PORTS, Setup, built_in_data_dir, load_cluster};
-use self::sighup::Hangups;
+use self::{repeats::Repeats, sighup::Hangups};
 use crate::{
     failure::Failure,
     input::{options::duration, pipe},
@@ -112,6 +113,8 @@ impl Serve {
         drop(traces);
         match result {
             Err(fault) if fault.asks_for_rebuild() => Err(restart()),
+            // Like a wrong configuration, this is no reason for a service manager to start the node again.
+            Err(fault) if fault.is_removal() => Err(Failure::usage(fault.to_string())),
             result => Ok(result?),
         }
     }
@@ -158,6 +161,17 @@ fn start_log(log: &Log) -> Result<(), Failure> {
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(io::stderr).with_ansi(colours);
     // Otherwise the subscriber reports a failed write to standard error, and panics when that fails too.
     let subscriber = subscriber.log_internal_errors(false);
-    let started = if log.json { subscriber.json().try_init() } else { subscriber.try_init() };
-    started.map_err(|error| Failure::Failed(format!("cannot start the log: {error}")))
+    let repeats = Repeats::default();
+    let started = match log.json {
+        true => subscriber.json().finish().with(repeats.clone()).try_init(),
+        false => subscriber.finish().with(repeats.clone()).try_init(),
+    };
+    started.map_err(|error| Failure::Failed(format!("cannot start the log: {error}")))?;
+    thread::Builder::new().name("log-repeats".into()).spawn(move || {
+        loop {
+            thread::sleep(repeats::INTERVAL);
+            repeats.report();
+        }
+    })?;
+    Ok(())
 }

@@ -89,6 +89,9 @@ struct Table {
     leader: Option<Arc<Endpoint>>,
     /// The latest term for which a node has named the leader.
     term: u64,
+    /// The cluster of the list of members, and how far the node that has reported it had applied the log.
+    cluster_id: String,
+    applied_index: u64,
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -229,7 +232,18 @@ impl Endpoints {
         let mut table = lock(&self.table);
         // The address that was called is known to reach this node, whatever address the node reports for itself.
         table.nodes.insert(status.node_id, from.clone());
+        if !status.cluster_id.is_empty() && table.cluster_id != status.cluster_id {
+            // The log of a restored cluster is not comparable with that of its predecessor.
+            table.cluster_id.clone_from(&status.cluster_id);
+            table.applied_index = 0;
+            table.term = 0;
+        }
+        // A node that is replaying its log reports the members of the past, which may all be gone.
+        if status.applied_index < table.applied_index {
+            members.clear();
+        }
         if !members.is_empty() {
+            table.applied_index = status.applied_index;
             let configured = table.configured;
             table.all.truncate(configured);
             table.nodes.retain(|id, _| status.members.iter().any(|member| member.node_id == *id));
@@ -422,6 +436,20 @@ mod tests {
         assert!(endpoints.set_leader_id(4));
         assert!(!endpoints.set_leader_id(3));
         assert_eq!(endpoints.leader().as_deref(), Some("d:1"));
+    }
+
+    #[tokio::test]
+    async fn the_members_of_a_node_that_is_behind_are_ignored_unless_the_cluster_is_another() {
+        let endpoints = endpoints(&["a:1"]);
+        let node = endpoints.get_or_open("e:1").unwrap();
+        let report = |cluster_id: &str, applied_index, members| {
+            let status = StatusResponse { cluster_id: cluster_id.into(), applied_index, ..status(5, 0, members) };
+            endpoints.update_from_status(&node, &status);
+            addresses(&endpoints)
+        };
+        assert_eq!(report("first", 90, &[(4, "d:1"), (5, "e:1")]), ["a:1", "d:1", "e:1"]);
+        assert_eq!(report("first", 7, &[(1, "a:1"), (2, "b:1")]), ["a:1", "d:1", "e:1"]);
+        assert_eq!(report("restored", 7, &[(5, "e:1")]), ["a:1", "e:1"]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,15 +4,20 @@
 //! store. Proxies come from the environment; the HTTP client finds them by itself, but does not name them in its
 //! errors.
 
+use std::time::Duration;
+
 use hyper_util::client::proxy::matcher::Matcher;
 use object_store::{
-    ClientConfigKey,
-    aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey},
+    ClientConfigKey, RetryConfig,
+    aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum},
 };
 
 /// How long one request may take, unless the environment says otherwise. No request moves more than one part, and two
 /// parts at once fit into this time at 500 kbit/s.
 const REQUEST_TIMEOUT: &str = "300 seconds";
+/// How long after its first attempt a request may be sent again. It exceeds [`REQUEST_TIMEOUT`], or one that stalls never would be,
+/// and is within the 15 minutes for which S3 accepts its signature.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(480);
 /// If one of these is set, the credentials are known, or none are needed.
 const CREDENTIALS: &[&str] = &[
     "AWS_ACCESS_KEY_ID",
@@ -63,7 +68,15 @@ fn settings(bucket: &str, options: &str, environment: &[(String, String)]) -> Re
     if let Some(warning) = profile_warning(environment) {
         tracing::warn!("{warning}");
     }
-    let mut builder = AmazonS3Builder::new();
+    let mut builder =
+        AmazonS3Builder::new().with_retry(RetryConfig { retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() });
+    // Buckets with Object Lock require a checksum. The AWS CLI's switch turns it off for stores that refuse one.
+    let is_optional = |(name, value): &(String, String)| {
+        name == "AWS_REQUEST_CHECKSUM_CALCULATION" && value.eq_ignore_ascii_case("when_required")
+    };
+    if !environment.iter().any(is_optional) {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
     for (name, value) in environment.iter().filter(|(name, _)| name.starts_with("AWS_")) {
         // Some variables are for other programs, and are ignored.
         if let Ok(key) = name.to_ascii_lowercase().parse() {
@@ -154,6 +167,13 @@ mod tests {
             assert!(of("", &[plain, ("AWS_ALLOW_HTTP", "false")]).unwrap_err().contains("AWS_ALLOW_HTTP forbids"));
         }
         assert_eq!(of("", &[]).unwrap().get_config_value(&allow_http).unwrap(), "false");
+    }
+
+    #[test]
+    fn uploads_have_a_checksum_unless_the_environment_turns_it_off() {
+        let checksum = |environment| of("", environment).unwrap().get_config_value(&AmazonS3ConfigKey::Checksum);
+        assert_eq!(checksum(&[]).as_deref(), Some("sha256"));
+        assert_eq!(checksum(&[("AWS_REQUEST_CHECKSUM_CALCULATION", "WHEN_REQUIRED")]), None);
     }
 
     #[test]

@@ -30,8 +30,8 @@ impl Batched {
         head.memory = batch.memory.clone();
         let id = HeaderValue::from_str(transaction).map_err(|_| Error::invalid("transaction", "", "must be text"))?;
         head.headers.insert(&TRANSACTION, id);
-        if let Some(state) = batch.headers.get(TRACESTATE) {
-            head.headers.insert(TRACESTATE, state.clone());
+        for state in batch.headers.get_all(TRACESTATE) {
+            head.headers.append(TRACESTATE, state.clone());
         }
         if let Some(fence) = batch.headers.get(&FENCE_HEADER).filter(|_| head.rpc.may_write()) {
             head.headers.insert(&FENCE_HEADER, fence.clone());

@@ -8,7 +8,7 @@
 //! names that span as the parent, for the leader to which it may be forwarded.
 
 use futures_util::FutureExt as _;
-use http::{HeaderMap, HeaderValue};
+use http::HeaderMap;
 use meshstore_api::{
     model::trace::{TRACESTATE, TraceParent},
     telemetry,
@@ -75,8 +75,7 @@ fn start_otel_span(head: &mut Head) -> Option<opentelemetry::Context> {
 
 /// The header `tracestate`, which may come in several fields. Empty if one of them is not text.
 fn state(headers: &HeaderMap) -> String {
-    let fields: Result<Vec<_>, _> = headers.get_all(TRACESTATE).iter().map(HeaderValue::to_str).collect();
-    fields.unwrap_or_default().join(",")
+    crate::protocol::list_header(headers, TRACESTATE).unwrap_or_default()
 }
 
 /// Records how a call has ended. Following OpenTelemetry's conventions, a client error does not mark the server span as
@@ -100,6 +99,8 @@ pub(crate) fn end_otel_span(call: &opentelemetry::Context, code: Code) {
 
 #[cfg(test)]
 mod tests {
+    use http::HeaderValue;
+
     use super::*;
 
     #[test]

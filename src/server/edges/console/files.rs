@@ -15,6 +15,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::execution::blocking;
 
+use crate::protocol::list_header;
+
 struct File {
     path: &'static str,
     content_type: &'static str,
@@ -44,11 +46,13 @@ pub(super) fn handle(path: &str, request: &HeaderMap) -> Response {
     let tag = format!("W/\"{:016x}\"", xxh3_64(file.content));
     let headers =
         [(CONTENT_TYPE, file.content_type), (ETAG, &tag), (CACHE_CONTROL, "no-cache"), (VARY, "accept-encoding")];
-    if request.get(IF_NONE_MATCH).is_some_and(|known| *known == tag) {
+    let lists = |name, item: &str| {
+        list_header(request, name).is_some_and(|list| list.split(',').any(|listed| listed.trim() == item))
+    };
+    if lists(IF_NONE_MATCH, &tag) {
         return (StatusCode::NOT_MODIFIED, headers).into_response();
     }
-    let encodings = request.get(ACCEPT_ENCODING).and_then(|names| names.to_str().ok()).unwrap_or_default();
-    match encodings.split(',').any(|name| name.trim() == "gzip").then(|| file.compressed()).flatten() {
+    match lists(ACCEPT_ENCODING, "gzip").then(|| file.compressed()).flatten() {
         Some(compressed) => (headers, [(CONTENT_ENCODING, "gzip")], compressed).into_response(),
         None => (headers, file.content).into_response(),
     }

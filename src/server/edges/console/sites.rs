@@ -107,8 +107,9 @@ fn as_origin(url: &str) -> &str {
 /// The response to a CORS preflight request from another member's page.
 pub(super) fn preflight(request: &HeaderMap) -> Response {
     let mut headers = HeaderMap::from_iter([(ACCESS_CONTROL_MAX_AGE, HeaderValue::from(600))]);
-    headers
-        .extend(request.get(ACCESS_CONTROL_REQUEST_HEADERS).map(|names| (ACCESS_CONTROL_ALLOW_HEADERS, names.clone())));
+    for names in request.get_all(ACCESS_CONTROL_REQUEST_HEADERS) {
+        headers.append(ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
+    }
     (StatusCode::NO_CONTENT, headers).into_response()
 }
 

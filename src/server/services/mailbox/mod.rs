@@ -134,7 +134,7 @@ pub(crate) fn now(node: &Node) -> Now {
 /// The trace context of a request whose caller is in a span.
 pub(super) fn trace_of<T>(request: &Request<T>) -> Option<TraceContext> {
     let parent = request.head.trace.filter(TraceParent::has_span)?;
-    let state = request.head.headers.get(TRACESTATE).and_then(|state| state.to_str().ok()).map(Into::into);
+    let state = crate::protocol::list_header(&request.head.headers, TRACESTATE);
     Some(TraceContext { parent, state })
 }
 

@@ -249,8 +249,13 @@ impl Watchdog {
         if candidates.len() < quorum {
             return;
         }
-        candidates.retain(|node| status.matched.get(node).is_some_and(|matched| *matched >= status.committed_index));
-        candidates.sort_by_key(|node| Reverse(status.matched.get(node)));
+        // If the follower that is asked loses its election, this node may win the next, two terms on. So equals take turns.
+        let turn = (term / 2) as usize % candidates.len();
+        candidates.rotate_left(turn);
+        // A leader that has been stalled since its election knows nothing of the logs, so any of them may be complete.
+        let matched = |node: &NodeId| status.matched.get(node).copied().filter(|matched| *matched > 0);
+        candidates.retain(|node| matched(node).is_none_or(|matched| matched >= status.committed_index));
+        candidates.sort_by_key(|node| Reverse(matched(node)));
         for to in candidates {
             self.consensus.relinquish_lease(term);
             if self.peers.request_takeover(to, term, MIN_RPC_TIMEOUT).await {

@@ -114,9 +114,19 @@ pub struct LogEntry {
     index: u64,
     payload: Payload,
     sealed: Option<Bytes>,
+    is_placeholder: bool,
 }
 
 impl LogEntry {
+    /// Stands for a committed entry on its way to the state machine, which must read the real one from the log.
+    pub(crate) fn placeholder(log_id: LogId) -> Self {
+        Self { is_placeholder: true, ..Self::new(log_id, EntryPayload::Blank) }
+    }
+
+    pub(crate) fn is_placeholder(&self) -> bool {
+        self.is_placeholder
+    }
+
     /// What the entry holds.
     pub fn payload(&self) -> &Payload {
         &self.payload
@@ -152,7 +162,7 @@ impl LogEntry {
 
     /// The entry's envelope, as it is stored in the log.
     pub fn sealed(&mut self) -> Bytes {
-        let Self { term, index, payload, sealed } = self;
+        let Self { term, index, payload, sealed, .. } = self;
         sealed
             .get_or_insert_with(|| {
                 let payload = match payload {
@@ -174,7 +184,7 @@ impl LogEntry {
             StoredPayload::Membership(stored) => EntryPayload::Membership(membership_from_stored(stored)?),
         };
         let term = CommittedLeaderId::new(stored.term);
-        Ok(Self { term, index: stored.index, payload, sealed: Some(sealed) })
+        Ok(Self { term, index: stored.index, payload, sealed: Some(sealed), is_placeholder: false })
     }
 }
 
@@ -195,7 +205,7 @@ impl RaftEntry for LogEntry {
     type Payload = Payload;
 
     fn new(log_id: LogId, payload: Payload) -> Self {
-        Self { term: log_id.leader_id, index: log_id.index, payload, sealed: None }
+        Self { term: log_id.leader_id, index: log_id.index, payload, sealed: None, is_placeholder: false }
     }
 
     fn log_id_parts(&self) -> (&CommittedLeaderId, u64) {

@@ -22,7 +22,8 @@ use meshstore::{
 use meshstore_api::limits;
 use meshstore_etcd::wire::{self, DeleteRangeRequest, PutRequest, TxnRequest, WatchCreateRequest, path};
 use meshstore_test_support::{
-    processes::{Cluster, Node, Settings, binary, until},
+    lasting::gauge,
+    processes::{Cluster, Node, Settings, binary, http_get, until},
     skip,
 };
 use prost::Message;
@@ -336,4 +337,34 @@ async fn a_hundred_thousand_mailboxes_are_filled_listed_and_metered() {
     let metrics = String::from_utf8(scrape.unwrap().stdout).unwrap();
     assert_eq!(metrics.matches("meshstore_queue_depth{").count(), limits::METERED_MAILBOXES);
     peak.check("100,000 mailboxes");
+}
+
+/// Where the kernel uses them for everything, huge pages double the memory of a node.
+#[tokio::test]
+async fn a_node_turns_transparent_huge_pages_off() {
+    if !can_measure() {
+        return;
+    }
+    let mut cluster = Cluster::start(1, SETTINGS).await;
+    let status = fs::read_to_string(format!("/proc/{}/status", cluster.node(1).process_id())).unwrap();
+    assert_eq!(status.lines().find_map(|line| line.strip_prefix("THP_enabled:")).map(str::trim), Some("0"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
+async fn a_follower_whose_apply_lags_leaves_the_backlog_on_its_disk() {
+    // A timed flush would end openraft's reading ahead.
+    let settings = ["--set", "limits.node_memory_mib=256", "--set", "storage.flush_after_s=3600"];
+    let cluster = testing::Cluster::start_binary(binary(), settings);
+    let follower = cluster.leader() % 3 + 1;
+    cluster.lag(follower, Duration::from_secs(600));
+    let state = cluster.client().with_deadline(Duration::from_secs(60)).state();
+    for number in 0..300 {
+        state.put(&format!("k{number}"), value(number, 1_000_000)).await.unwrap();
+    }
+    let status =
+        cluster.client().pin(&cluster.endpoints()[follower as usize - 1]).unwrap().cluster().status(false).await;
+    let (_, metrics) = http_get(status.unwrap().console_url.trim_start_matches("http://"), "/metrics").await.unwrap();
+    let bytes = gauge(&metrics, "memory_bytes").unwrap();
+    assert!(bytes >> 20 <= LIMIT_MIB, "the follower has {} MiB", bytes >> 20);
 }

@@ -165,6 +165,7 @@ impl Consensus {
                 config.validate().map_err(|error| Fault::new(format!("the Raft timing is invalid: {error}")))?;
             let followers = Arc::clone(network.followers());
             let hold = VoteHold::begin(log.vote(), node_id, Duration::from_millis(timing.election_min_ms));
+            machine.read_entries_from(log.log().clone());
             let build = Raft::build(node_id, Arc::new(config), network, log, machine);
             let raft = Runtime::scope(seed, build).await;
             let raft = raft.map_err(|fatal| Fault::new(format!("Raft cannot start from what is on disk: {fatal}")))?;

@@ -10,13 +10,16 @@ use futures_util::{Stream, stream};
 use meshstore_api::{error::Fault, limits};
 use meshstore_platform::timeline::StageStart;
 use openraft::{
-    OptionalSend,
+    EntryPayload, OptionalSend,
     entry::RaftEntry,
     storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage},
 };
 
 use super::Log;
-use crate::types::{LogEntry, LogId, StoredVote, TypeConfig, Vote, log_id_of, position_of};
+use crate::types::{Command, LogEntry, LogId, StoredVote, TypeConfig, Vote, log_id_of, position_of};
+
+/// How many bytes of writes one batch for apply holds in memory.
+const APPLY_BATCH_BYTES: usize = 16 << 10;
 
 /// [`Log`] behind openraft's traits. Its clones, and the readers it hands out, are handles on the same log.
 #[derive(Clone)]
@@ -28,6 +31,31 @@ impl LogStore {
     /// The log, for openraft.
     pub fn new(log: Log) -> Self {
         Self { log }
+    }
+
+    pub(crate) fn log(&self) -> &Log {
+        &self.log
+    }
+
+    fn entries_for_apply(&self, mut unread: Range<u64>) -> Result<Vec<LogEntry>, Fault> {
+        let mut entries: Vec<LogEntry> = Vec::new();
+        let mut bytes = 0;
+        while !unread.is_empty() {
+            let read = self.log.entries(unread.clone(), limits::APPEND_BYTES)?;
+            if !entries.is_empty() && read.first().is_some_and(|first| first.index() != unread.start) {
+                return Err(Fault::bug(format!("log entry {} was purged before it was applied", unread.start)));
+            }
+            unread.start = read.last().map_or(unread.end, |last| last.index() + 1);
+            for entry in read {
+                // openraft itself reads the other kinds of entries.
+                let batch =
+                    if let EntryPayload::Normal(Command(batch)) = entry.payload() { Some(batch.len()) } else { None };
+                bytes += batch.unwrap_or(0);
+                let is_kept = batch.is_none() || bytes <= APPLY_BATCH_BYTES;
+                entries.push(if is_kept { entry } else { LogEntry::placeholder(entry.log_id()) });
+            }
+        }
+        Ok(entries)
     }
 
     /// The stored vote.
@@ -62,28 +90,16 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.log.entries(indexes(&range), usize::MAX).map_err(to_io_error)
     }
 
-    /// Used to read entries for apply. Apply may lag far behind, so the entries are read in batches.
+    /// Used for apply. openraft collects the stream, and queues up to 1,024 such batches while apply lags. So beyond
+    /// [`APPLY_BATCH_BYTES`] writes are only [placeholders](LogEntry::placeholder), which the state machine reads when it gets to them.
     async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
     ) -> impl Stream<Item = io::Result<LogEntry>> + OptionalSend {
-        let log = self.log.clone();
-        let mut unread = indexes(&range);
-        let mut has_begun = false;
-        let batches = std::iter::from_fn(move || {
-            let mut read = (!unread.is_empty()).then(|| log.entries(unread.clone(), limits::APPEND_BYTES))?;
-            let first = read.as_ref().ok().and_then(|entries| entries.first()).map(|first| first.log_id().index);
-            if std::mem::replace(&mut has_begun, true) && first.is_some_and(|first| first != unread.start) {
-                read = Err(Fault::bug(format!("log entry {} was purged before it was applied", unread.start)));
-            }
-            let last = read.as_ref().ok().and_then(|entries| entries.last());
-            unread.start = last.map_or(unread.end, |last| last.log_id().index.saturating_add(1));
-            Some(match read {
-                Ok(entries) => entries.into_iter().map(Ok).collect(),
-                Err(fault) => vec![Err(to_io_error(fault))],
-            })
-        });
-        stream::iter(batches.flatten())
+        stream::iter(match self.entries_for_apply(indexes(&range)) {
+            Ok(entries) => entries.into_iter().map(Ok).collect(),
+            Err(fault) => vec![Err(to_io_error(fault))],
+        })
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {

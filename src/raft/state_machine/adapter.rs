@@ -1,17 +1,42 @@
 //! [`Machine`] behind openraft's traits.
 
-use std::io;
+use std::{io, vec};
 
 use futures_util::{Stream, StreamExt};
-use meshstore_api::error::Fault;
+use meshstore_api::{error::Fault, limits};
 use meshstore_platform::executor;
 use openraft::{
     RaftSnapshotBuilder,
+    entry::RaftEntry,
     storage::{EntryResponder, RaftStateMachine},
 };
 
 use super::{Machine, Snapshot, SnapshotData, SnapshotMeta};
-use crate::types::{LogId, StoredMembership, TypeConfig};
+use crate::{
+    log::Log,
+    types::{LogEntry, LogId, StoredMembership, TypeConfig},
+};
+
+/// How many entries are read from the log at once, up to [`limits::APPEND_BYTES`].
+const READ_AHEAD_ENTRIES: u64 = 64;
+
+impl Machine {
+    /// Sets the log from which the entries behind placeholders are read.
+    pub(crate) fn read_entries_from(&self, log: Log) {
+        self.inner.log.get_or_init(|| log);
+    }
+
+    /// Reads a committed entry. Those that were read ahead may have been replaced since, which their ids show.
+    fn read_entry(&self, id: LogId, read_ahead: &mut vec::IntoIter<LogEntry>) -> Result<LogEntry, Fault> {
+        if let Some(entry) = read_ahead.next().filter(|entry| entry.log_id() == id) {
+            return Ok(entry);
+        }
+        let missing = || Fault::bug(format!("log entry {id} is gone before it was applied"));
+        let log = self.inner.log.get().ok_or_else(missing)?;
+        *read_ahead = log.entries(id.index..id.index + READ_AHEAD_ENTRIES, limits::APPEND_BYTES)?.into_iter();
+        read_ahead.next().filter(|entry| entry.log_id() == id).ok_or_else(missing)
+    }
+}
 
 impl RaftStateMachine<TypeConfig> for Machine {
     type SnapshotData = SnapshotData;
@@ -26,12 +51,15 @@ impl RaftStateMachine<TypeConfig> for Machine {
     where
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + Send,
     {
+        let mut read_ahead = Vec::new().into_iter();
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             // While flushing cannot keep up nothing is applied, so memory stays bounded. The wait ends, because a flush
             // depends only on the disk, not on what is applied.
             self.ready_for_writes().await;
-            let applied = self.apply_entry(&entry).map_err(|fault| self.report_fault(fault))?;
+            let entry =
+                if entry.is_placeholder() { self.read_entry(entry.log_id(), &mut read_ahead) } else { Ok(entry) };
+            let applied = entry.and_then(|entry| self.apply_entry(&entry)).map_err(|fault| self.report_fault(fault))?;
             if let Some(responder) = responder {
                 responder.send(applied);
             }

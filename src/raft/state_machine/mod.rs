@@ -8,7 +8,12 @@ mod adapter;
 pub(crate) mod progress;
 pub mod snapshot;
 
-use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    io,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -42,6 +47,7 @@ use tokio::sync::watch;
 
 use self::progress::ProgressPublisher;
 use crate::{
+    log::Log,
     monitor::divergence::Checks,
     network::snapshot::{SnapshotReader, SnapshotSource},
     types::{
@@ -119,6 +125,8 @@ struct Inner {
     /// Held during the whole installation of a snapshot, which holds the core's lock only at its end.
     install_lock: Mutex<()>,
     store: Store,
+    /// Set when Raft is recovered.
+    log: OnceLock<Log>,
     publisher: ProgressPublisher,
     checks: Checks,
     observer: Option<Arc<dyn Observer>>,
@@ -186,8 +194,19 @@ impl Machine {
         let applies = Histogram::default();
         let timeline = Timeline::default();
         let install_lock = Mutex::default();
-        let inner =
-            Inner { environment, core, install_lock, store, publisher, checks, observer, applies, timeline, fault };
+        let inner = Inner {
+            environment,
+            core,
+            install_lock,
+            store,
+            log: OnceLock::new(),
+            publisher,
+            checks,
+            observer,
+            applies,
+            timeline,
+            fault,
+        };
         Ok(Self { inner: Arc::new(inner) })
     }
 

@@ -6,7 +6,7 @@
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
-use meshstore_check::liveness::{AgeLimits, Load, Phase, Usage};
+use meshstore_check::liveness::{AgeLimits, Load, Phase, Tenants, Usage};
 use meshstore_raft::log;
 use meshstore_test_support::{
     lasting::{Lasting, Scenario, gauge},
@@ -42,6 +42,8 @@ const BUFFERS: [&str; 5] =
 pub struct Liveness {
     pub scenario: Scenario,
     pub load: Load,
+    /// Whether the load is followed by an overload.
+    pub overloads: bool,
 }
 
 impl Liveness {
@@ -51,7 +53,7 @@ impl Liveness {
         let overwritten_bytes = if scenario.small_disks { 4 << 20 } else { 1 << 20 };
         let total_bytes = if scenario.limits_disks() { 24 << 20 } else { 64 << 20 };
         let load = Load { overwritten_bytes, deleted_keys: 1_024, total_bytes, bytes_per_second: 2 << 20 };
-        Self { scenario, load }
+        Self { scenario, load, overloads: false }
     }
 }
 
@@ -113,7 +115,10 @@ pub async fn check(plan: Plan, liveness: Liveness, disks: Vec<SimDisk>, stage: R
         }
         usage
     };
-    let summary = phase.run(&ages, measure).await;
+    let mut summary = phase.run(&ages, measure).await;
+    if liveness.overloads && summary.is_ok() {
+        summary = Tenants { noisy: plan.client(seed + 1)?, quiet: phase.client }.check().await;
+    }
     let summary = summary.map_err(|violation| format!("liveness: {violation}\n{:?}", liveness.scenario))?;
     plan.ledger.record(Event::Live(summary));
     stage.replace(Stage::Passed);
@@ -140,6 +145,10 @@ async fn buffered_bytes(node: u64) -> Option<u64> {
 fn run(seed: u64, scenario: Scenario, total_mib: u64) -> Report {
     let mut liveness = Liveness::of(scenario);
     liveness.load.total_bytes = total_mib << 20;
+    run_phase(seed, liveness)
+}
+
+fn run_phase(seed: u64, liveness: Liveness) -> Report {
     let script = Script {
         nodes: Some(3),
         faults: Some(Vec::new()),
@@ -169,6 +178,13 @@ fn thin_links(mbit: u64) -> Scenario {
 #[test]
 fn writes_continue_over_links_of_4_mbit() {
     run(1, thin_links(4), 2);
+}
+
+#[test]
+fn overload_is_refused_and_stops_no_other_tenant() {
+    let mut liveness = Liveness { overloads: true, ..Liveness::of(thin_links(10)) };
+    liveness.load.total_bytes = 0;
+    run_phase(20, liveness);
 }
 
 #[test]

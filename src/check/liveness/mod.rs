@@ -3,12 +3,14 @@
 //! In a liveness [`Phase`], as in TigerBeetle's simulator, the caller has healed a majority and leaves the other faults
 //! active permanently. Under a [`Load`] of large values and large deletions, writes must commit ([`Probe`]), memory and
 //! disk usage must level off (`growth`), reachable followers must catch up, and age limits must hold ([`AgeLimits`]).
+//! [`Tenants`] can then overload the cluster.
 //!
 //! The time limits are the ones that the product guarantees, plus the transfer time on a throttled link.
 
 mod ages;
 mod growth;
 mod load;
+mod overload;
 mod probe;
 
 use std::{cell::Cell, time::Duration};
@@ -21,6 +23,7 @@ pub use self::{
     ages::AgeLimits,
     growth::Usage,
     load::Load,
+    overload::Tenants,
     probe::{Probe, Progress},
 };
 use self::{growth::Sample, load::Writer, probe::KEY};

@@ -6,6 +6,7 @@ mod interactive_transactions;
 mod lagging_leader;
 mod large_messages;
 mod lease_reads;
+mod overload;
 mod presence;
 mod stalls;
 mod topology;

@@ -14,6 +14,7 @@ mod large;
 mod load;
 mod outages;
 mod outbox;
+mod overload;
 mod processes;
 mod queue;
 mod report;
@@ -41,6 +42,7 @@ use self::{
     load::{Cost, Measured, Op, Plan},
     outages::Outages,
     outbox::Outbox,
+    overload::Overload,
     processes::mib,
     queue::Queue,
     report::Row,
@@ -85,6 +87,8 @@ enum Other {
     Outages(Outages),
     /// Compare an engine's outbox with sending directly, in an outage and after it
     Outbox(Outbox),
+    /// Offer more writes than meshstore and etcd can take, and measure what waiting mail costs
+    Overload(Overload),
     /// Measure what encryption at rest costs
     Encryption(Encryption),
     /// Run meshstore under load for a long time, and record speed, memory and disk space
@@ -181,6 +185,7 @@ async fn main() -> ExitCode {
             Some(Other::Queue(plan)) => queue::run(&shared, plan).await,
             Some(Other::Engines(plan)) => engines::run(&shared, plan).await,
             Some(Other::Outages(plan)) => outages::run(&shared, plan).await,
+            Some(Other::Overload(plan)) => overload::run(&shared, plan).await,
             Some(Other::Outbox(plan)) => outbox::run(&shared, plan).await,
             Some(Other::Encryption(plan)) => encryption::run(&shared, plan).await,
             Some(Other::Timeline(plan)) => timeline::run(&shared, plan).await,

@@ -85,7 +85,7 @@ async fn connection(addresses: &[String], tls: Option<&Certificates>) -> Result<
     Ok(Etcd3::connect(urls, options).await?)
 }
 
-async fn leader(addresses: &[String], tls: Option<&Certificates>) -> Result<String> {
+pub async fn leader(addresses: &[String], tls: Option<&Certificates>) -> Result<String> {
     for address in addresses {
         let status = connection(std::slice::from_ref(address), tls).await?.status().await?;
         if status.leader() != 0 && status.header().is_some_and(|header| header.member_id() == status.leader()) {

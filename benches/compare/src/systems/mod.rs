@@ -1,6 +1,6 @@
 //! The systems under test, and how each implements the operations.
 
-mod etcd;
+pub mod etcd;
 mod meshstore;
 mod nats;
 mod postgres;

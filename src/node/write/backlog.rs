@@ -35,7 +35,7 @@ const RESERVE_DIVISOR: usize = 8;
 const MIN_RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// Who gets a share of the log.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Tenant {
     pub(super) principal: String,
     pub(super) source: Source,
@@ -95,7 +95,7 @@ impl Backlog {
         time_left: Duration,
     ) -> Result<Ticket> {
         let cost = queued.encoded.cost();
-        let wait = self.congestion.time_for(self.bulk.cost_ahead(tenant, cost));
+        let wait = self.congestion.time_for(|| self.bulk.cost_ahead(tenant, cost));
         // Once it has left the queue, it must not time out.
         let patience = (time_left / 3).min(time_left.saturating_sub(2 * self.congestion.target_latency()));
         if urgency == Urgency::Bulk && wait > patience && !Bug::EverythingAdmitted.is_on() {
@@ -111,8 +111,10 @@ impl Backlog {
         }
         let max_bytes = if urgency == Urgency::Bulk { limits::QUEUED_BYTES } else { URGENT_BYTES };
         let queue = self.queue(urgency);
-        let share = |limit: usize| if queue.has_flow(tenant) { limit - limit / RESERVE_DIVISOR } else { limit };
-        if queue.len() >= share(limits::QUEUED_PROPOSALS) || queue.cost() + cost > share(max_bytes) {
+        let exceeds = |used: usize, limit: usize| {
+            used > limit || (used > limit - limit / RESERVE_DIVISOR && queue.has_flow(tenant))
+        };
+        if exceeds(queue.len() + 1, limits::QUEUED_PROPOSALS) || exceeds(queue.cost() + cost, max_bytes) {
             let reason = format!(
                 "{} writes with {} MiB are waiting for the log, which is the limit",
                 queue.len(),

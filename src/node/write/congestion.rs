@@ -38,8 +38,8 @@ impl Congestion {
     }
 
     /// How long the log takes for this many bytes; zero if it is not saturated.
-    pub(super) fn time_for(&self, bytes: usize) -> Duration {
-        self.capacity.map_or(Duration::ZERO, |capacity| Duration::from_secs_f64(bytes as f64 / capacity))
+    pub(super) fn time_for(&self, bytes: impl FnOnce() -> usize) -> Duration {
+        self.capacity.map_or(Duration::ZERO, |capacity| Duration::from_secs_f64(bytes() as f64 / capacity))
     }
 
     /// Learns from an applied entry. `load` is what was in flight when it was submitted, including itself.
@@ -92,7 +92,7 @@ mod tests {
             congestion.observe(300, round_trip);
             let latency = saturate(&mut congestion, round_trip, bytes_per_ms);
             assert!(latency.abs_diff(round_trip * 3 / 2 + QUEUEING_DELAY) <= MS * 2, "{latency:?}");
-            assert!(congestion.time_for(1_000 * bytes_per_ms).abs_diff(MS * 1_000) < MS * 20);
+            assert!(congestion.time_for(|| 1_000 * bytes_per_ms).abs_diff(MS * 1_000) < MS * 20);
         }
     }
 
@@ -108,6 +108,6 @@ mod tests {
     fn a_light_load_predicts_no_wait() {
         let mut congestion = Congestion::default();
         congestion.observe(300, MS * 400);
-        assert_eq!(congestion.time_for(64 << 20), Duration::ZERO);
+        assert_eq!(congestion.time_for(|| 64 << 20), Duration::ZERO);
     }
 }

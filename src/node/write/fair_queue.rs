@@ -3,17 +3,14 @@
 //! Each item has a cost. A flow's items leave in order, and the next to leave is the one that would finish first if all flows were
 //! served at the same rate. So a cheap item of a quiet flow passes the backlog of all others, and a lone flow gets everything.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    hash::Hash,
-};
+use std::collections::BTreeMap;
 
 /// Identifies a queued item. Later items have higher tickets.
 pub(super) type Ticket = u64;
 
 pub(super) struct FairQueue<K, T> {
     /// The flows that have items.
-    flows: HashMap<K, Flow<T>>,
+    flows: BTreeMap<K, Flow<T>>,
     /// The same flows, by the virtual finish time and the ticket of their first item.
     heads: BTreeMap<(u64, Ticket), K>,
     /// The finish time of the item that left last, in units of cost.
@@ -39,11 +36,11 @@ impl<T> Flow<T> {
 
 impl<K, T> Default for FairQueue<K, T> {
     fn default() -> Self {
-        Self { flows: HashMap::new(), heads: BTreeMap::new(), virtual_time: 0, last_ticket: 0, len: 0, cost: 0 }
+        Self { flows: BTreeMap::new(), heads: BTreeMap::new(), virtual_time: 0, last_ticket: 0, len: 0, cost: 0 }
     }
 }
 
-impl<K: Clone + Eq + Hash, T> FairQueue<K, T> {
+impl<K: Clone + Ord, T> FairQueue<K, T> {
     pub(super) fn len(&self) -> usize {
         self.len
     }

@@ -20,7 +20,7 @@ pub trait Permit: Debug + Send + Sync {
 }
 
 /// What gives a write a share of the log apart from the other writes of its principal.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Source {
     /// The connection of an anonymous caller; 0 for all others.
     pub connection: u64,

@@ -53,7 +53,7 @@ pub(super) async fn measure(shared: &Shared, window: Duration) -> Result<String>
         window * WINDOWS
     );
     for ((name, ..), time) in KINDS.iter().zip(times) {
-        writeln!(table, "| {name} | {time:.0?} | {:.2} |", time.div_duration_f64(idle))?;
+        writeln!(table, "| {name} | {time:.2?} | {:.2} |", time.div_duration_f64(idle))?;
     }
     Ok(table)
 }

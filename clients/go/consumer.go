@@ -447,12 +447,12 @@ func (q *claimQueue) take() []*pb.Claim {
 	return taken
 }
 
-// semaphore is a mutex whose acquisition can be cancelled.
+// semaphore admits as many holders as its capacity, and its acquisition can be cancelled. newSemaphore makes a mutex.
 type semaphore chan struct{}
 
 func newSemaphore() semaphore { return make(semaphore, 1) }
 
-// acquire returns false if the semaphore is held, and the context ends first.
+// acquire returns false if the semaphore is full, and the context ends first.
 func (s semaphore) acquire(ctx context.Context) bool {
 	select {
 	case s <- struct{}{}:

@@ -16,12 +16,12 @@ const (
 // token to try again, and each call that succeeds adds one.
 type retryBudget struct {
 	tokens chan struct{}
-	// firstInLine is filled by the call that gets the next token.
-	firstInLine chan struct{}
+	// firstInLine is held by the call that gets the next token.
+	firstInLine semaphore
 }
 
 func newRetryBudget() retryBudget {
-	budget := retryBudget{tokens: make(chan struct{}, maxRetryTokens), firstInLine: make(chan struct{}, 1)}
+	budget := retryBudget{tokens: make(chan struct{}, maxRetryTokens), firstInLine: newSemaphore()}
 	for i := 0; i < maxRetryTokens; i++ {
 		budget.recordSuccess()
 	}
@@ -42,12 +42,10 @@ func (b retryBudget) take(ctx context.Context) bool {
 		return true
 	default:
 	}
-	select {
-	case b.firstInLine <- struct{}{}:
-		defer func() { <-b.firstInLine }()
-	case <-ctx.Done():
+	if !b.firstInLine.acquire(ctx) {
 		return false
 	}
+	defer b.firstInLine.release()
 	probe := time.NewTimer(retryProbeInterval)
 	defer probe.Stop()
 	select {

@@ -26,7 +26,7 @@ const (
 type session struct {
 	id uint64
 	// window has an item for each number from lowest to next.
-	window chan struct{}
+	window semaphore
 	// stop ends the keep-alives.
 	stop context.CancelFunc
 
@@ -119,7 +119,7 @@ func (h *sessionHolder) get(call *call) (*session, error) {
 	}
 	life, stop := context.WithCancel(client.life)
 	opened := &session{
-		id: response.Session, window: make(chan struct{}, sessionWindow), stop: stop,
+		id: response.Session, window: make(semaphore, sessionWindow), stop: stop,
 		lowest: 1, next: 1, released: map[uint64]bool{},
 	}
 	h.current.Store(opened)
@@ -153,16 +153,10 @@ func (h *sessionHolder) keepAlive(life context.Context, client *Client, session 
 	}
 }
 
-// take returns the next number. It waits while the window is full, and then returns false if the context ends first.
+// take returns the next number. It waits while the window is full, and returns false if the context ends first.
 func (s *session) take(ctx context.Context) (uint64, bool) {
-	select {
-	case s.window <- struct{}{}:
-	default:
-		select {
-		case s.window <- struct{}{}:
-		case <-ctx.Done():
-			return 0, false
-		}
+	if !s.window.acquire(ctx) {
+		return 0, false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -177,7 +171,7 @@ func (s *session) release(sequence uint64) {
 	for s.released[s.lowest] {
 		delete(s.released, s.lowest)
 		s.lowest++
-		<-s.window
+		s.window.release()
 	}
 }
 

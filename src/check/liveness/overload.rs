@@ -124,11 +124,13 @@ impl Tenants {
             loop {
                 match patient.put(&format!("upload/{uploader}"), value.clone()).await {
                     Ok(_) => uploads.update(|count| count + 1),
+                    // An error that comes at once must not make this a busy loop.
                     Err(_) => sleep(MAX_LATENCY).await,
                 }
             }
         };
         let write = async {
+            // The uploads need this time to build a backlog.
             sleep(WARM_UP).await;
             let began = Instant::now();
             let mut slowest = Duration::ZERO;

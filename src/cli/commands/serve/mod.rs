@@ -167,6 +167,7 @@ fn start_log(log: &Log) -> Result<(), Failure> {
         false => subscriber.finish().with(repeats.clone()).try_init(),
     };
     started.map_err(|error| Failure::Failed(format!("cannot start the log: {error}")))?;
+    // On a timer, since no further line may come that could report the end of a flood.
     thread::Builder::new().name("log-repeats".into()).spawn(move || {
         loop {
             thread::sleep(repeats::INTERVAL);

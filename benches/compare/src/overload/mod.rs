@@ -8,6 +8,7 @@ mod writer;
 use std::{fmt::Write as _, fs, time::Duration};
 
 use anyhow::Result;
+use bytes::Bytes;
 use clap::ValueEnum;
 use futures_util::future::join_all;
 use tokio::{
@@ -31,6 +32,8 @@ const WARM_UP: Duration = Duration::from_secs(3);
 const CALLER_BYTES: usize = 512 << 10;
 const MAX_CALLERS: usize = 256;
 const KEYS: u64 = 1_000;
+/// Coprime with [`KEYS`], so that each write changes its key's value.
+const VALUES: u64 = 1_001;
 /// A store has recovered once it acknowledges every probe within this time.
 const HEALTHY_LATENCY: Duration = Duration::from_millis(500);
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
@@ -104,13 +107,15 @@ impl Overload {
             "| {bottleneck}, {value_bytes} bytes | capacity | offered | acknowledged; share of capacity | unknown | recovery |\n\
              |---|---:|---:|---:|---:|---:|\n"
         );
+        // Made in advance, since that costs more than a refused call.
+        let values: Vec<Bytes> = (0..VALUES).map(|number| load::value(number, value_bytes)).collect();
         for (kind, times) in self.systems.iter().flat_map(|kind| self.times.iter().map(move |times| (*kind, times))) {
             let home = shared.home()?;
             let system = System::start(kind, shared, home.path()).await?;
             let _limit = bottleneck.impose(&system)?;
             let writer = Writer::connect(&system, kind, DEADLINE).await?;
-            let capacity = self.capacity(&writer, value_bytes).await;
-            let fates = self.offer(&writer, times * capacity, value_bytes).await;
+            let capacity = self.capacity(&writer, &values).await;
+            let fates = self.offer(&writer, times * capacity, &values).await;
             let recovery = recovery(&writer).await;
             let fates = fates.join_all().await;
             let rate = |fate| fates.iter().filter(|other| **other == Some(fate)).count() as f64 / self.seconds as f64;
@@ -130,13 +135,13 @@ impl Overload {
     }
 
     /// The writes per second of a closed loop.
-    async fn capacity(&self, writer: &Writer, value_bytes: usize) -> f64 {
+    async fn capacity(&self, writer: &Writer, values: &[Bytes]) -> f64 {
         let counted_from = Instant::now() + WARM_UP;
-        let callers = MAX_CALLERS.min(CALLER_BYTES / value_bytes);
+        let callers = MAX_CALLERS.min(CALLER_BYTES / values[0].len());
         let write = async |caller: u64| {
             let mut acknowledged = 0_u32;
             for number in (caller..).step_by(callers) {
-                let fate = writer.put(load::key(number % KEYS), load::value(number, value_bytes)).await;
+                let fate = writer.put(load::key(number % KEYS), nth(values, number)).await;
                 if Instant::now() > counted_from + self.window() {
                     break;
                 }
@@ -148,7 +153,7 @@ impl Overload {
     }
 
     /// Begins writes at a fixed rate, as far as this process keeps up. Those of the warm-up end with `None`.
-    async fn offer(&self, writer: &Writer, rate: f64, value_bytes: usize) -> JoinSet<Option<Fate>> {
+    async fn offer(&self, writer: &Writer, rate: f64, values: &[Bytes]) -> JoinSet<Option<Fate>> {
         let mut writes = JoinSet::new();
         let began = Instant::now();
         for number in 0.. {
@@ -161,8 +166,9 @@ impl Overload {
             }
             let is_counted = began.elapsed() > WARM_UP;
             let writer = writer.clone();
+            let value = nth(values, number);
             writes.spawn(async move {
-                let fate = writer.put(load::key(number % KEYS), load::value(number, value_bytes)).await;
+                let fate = writer.put(load::key(number % KEYS), value).await;
                 is_counted.then_some(fate)
             });
         }
@@ -190,6 +196,10 @@ impl Overload {
         }
         Ok(table)
     }
+}
+
+fn nth(values: &[Bytes], number: u64) -> Bytes {
+    values[(number % VALUES) as usize].clone()
 }
 
 async fn upload(writer: Writer, uploader: u64) {

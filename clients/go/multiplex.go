@@ -70,6 +70,8 @@ type callStream struct {
 type pendingCall struct {
 	request *pb.MultiplexedCall
 	sent    bool
+	// sendBy is when a congested stream refuses the call; never if it is zero.
+	sendBy time.Time
 	// done is closed when response or err is set.
 	done     chan struct{}
 	response []byte
@@ -79,6 +81,10 @@ type pendingCall struct {
 // multiplex makes one attempt of a call in the shared stream, which lasts at most as long as life.
 func (c *connection) multiplex(ctx, life context.Context, path string, body []byte) ([]byte, *Error) {
 	call := &pendingCall{request: &pb.MultiplexedCall{Method: path, Request: body, Headers: callHeaders(ctx)}, done: make(chan struct{})}
+	if deadline, ok := ctx.Deadline(); ok && !urgentCalls[path] {
+		// The node lets a write wait for up to half of the timeout, and it must still commit.
+		call.sendBy = time.Now().Add(time.Until(deadline) / 5)
+	}
 	stream := c.enqueue(life, call)
 	if stream == nil {
 		return nil, errNoMultiplexing
@@ -209,14 +215,51 @@ func (c *connection) nextBatch(stream *callStream) (batch *pb.MultiplexRequest, 
 	defer c.mu.Unlock()
 	batch = &pb.MultiplexRequest{GivenUp: stream.givenUp}
 	stream.givenUp = nil
+	stream.refuseLateCalls()
 	for size := 0; len(stream.queue) > 0 && size < maxMultiplexedBytes; stream.queue = stream.queue[1:] {
 		if call := stream.queue[0]; stream.waiting[call.request.Number] != nil {
 			call.sent = true
 			batch.Calls = append(batch.Calls, call.request)
-			size += len(call.request.Method) + len(call.request.Request)
+			size += call.size()
 		}
 	}
 	return batch, c.current != stream
+}
+
+// refuseLateCalls refuses the oldest calls, as long as they are late and the queue holds more than one batch. Sent so late they would
+// time out, and keep the next ones waiting until they are late, too.
+func (s *callStream) refuseLateCalls() {
+	for ; len(s.queue) > 0; s.queue = s.queue[1:] {
+		call := s.queue[0]
+		if s.waiting[call.request.Number] == nil {
+			continue
+		}
+		if call.sendBy.IsZero() || time.Now().Before(call.sendBy) || !s.isCongested() {
+			return
+		}
+		delete(s.waiting, call.request.Number)
+		call.err = errorf(ErrResourceExhausted, "this client makes calls faster than the node reads them")
+		call.err.Cause, call.err.RetryAfter = CauseOverloaded, retryProbeInterval
+		// With a status it counts as an answer, and not as a broken connection.
+		call.err.status = status.New(codes.ResourceExhausted, call.err.Message)
+		close(call.done)
+	}
+}
+
+// isCongested reports whether the queue holds more than one batch.
+func (s *callStream) isCongested() bool {
+	size := 0
+	for _, call := range s.queue {
+		if size >= maxMultiplexedBytes {
+			return true
+		}
+		size += call.size()
+	}
+	return false
+}
+
+func (c *pendingCall) size() int {
+	return len(c.request.Method) + len(c.request.Request)
 }
 
 func (c *connection) dispatch(stream *callStream, response *pb.MultiplexResponse) {

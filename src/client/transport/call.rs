@@ -20,7 +20,7 @@ use meshstore_api::{
     Error, Result,
     error::Cause,
     limits,
-    model::{isolation::TRANSACTION, millis, session::Attempt, trace::TraceParent},
+    model::{isolation::TRANSACTION, millis, presence::is_urgent_call, session::Attempt, trace::TraceParent},
     proto::{
         error_from_status,
         lease::{FENCE, fence_header},
@@ -182,11 +182,13 @@ impl<'a> Call<'a> {
             message.len() > limits::MULTIPLEXED_BYTES || (WRITES_BY_FILTER.contains(&path) && !selects_by_id());
         // A batch may end with a query.
         self.may_be_slow = is_slow || path == v1::BatchRequest::METHOD.path;
+        // The node lets a write wait for up to half of the timeout, and it must still commit.
+        let send_by = (!is_urgent_call(path)).then(|| Instant::now() + timeout / 5);
         let send = |request, connection: Connection| async move {
             match is_slow {
                 // In the shared stream, a slow call would block all other calls.
                 true => connection.call_unmultiplexed(path, request).await,
-                false => connection.call(path, request).await,
+                false => connection.call(path, request, send_by).await,
             }
         };
         self.attempt_via(kind, message, timeout, send).await

@@ -57,7 +57,7 @@ impl LivenessProbe<'_> {
         request.set_timeout(timeout);
         let connection = self.connection.clone();
         match self.work {
-            Work::Read { .. } => connection.call(STATUS_METHOD, request).await,
+            Work::Read { .. } => connection.call(STATUS_METHOD, request, None).await,
             // Bypass the shared stream: another call may be blocking it, which would make a healthy leader look dead.
             Work::LeaderOnly | Work::Upload => connection.call_unmultiplexed(STATUS_METHOD, request).await,
         }

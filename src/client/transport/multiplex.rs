@@ -10,9 +10,12 @@
 //!
 //! If the stream breaks, calls that were still waiting to be sent have certainly not been executed, and go into the next
 //! stream. The outcome of those that were sent is unknown.
+//!
+//! If the node reads more slowly than calls are made, those that have waited too long are refused here. Sent so late they would time
+//! out, and keep the next ones waiting until they are late, too.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     error, fmt,
     pin::Pin,
     sync::{Arc, Mutex},
@@ -22,6 +25,8 @@ use std::{
 
 use bytes::Bytes;
 use meshstore_api::{
+    Error,
+    error::Cause,
     limits,
     model::presence::is_urgent_call,
     proto::v1::{
@@ -47,6 +52,8 @@ use super::{
 
 /// No further call is added to a message that has this many bytes of requests.
 const BATCH_BYTES: usize = 64 << 10;
+/// When a call that was refused in the queue should be retried, in milliseconds.
+const RETRY_AFTER_MS: u64 = 100;
 /// How long ordinary calls are made to an address that lacks the service, before it is tried again.
 const FALLBACK_PERIOD: Duration = Duration::from_secs(60);
 /// A call falls back to an ordinary gRPC call after this many streams broke before it was sent.
@@ -109,9 +116,14 @@ impl Connection {
         }
     }
 
-    /// Makes a unary call, in the shared stream or as an ordinary call.
-    pub(crate) async fn call(self, method: &'static str, request: Request<Bytes>) -> Result<Response<Bytes>, Status> {
-        if let Some(response) = self.call_in_stream(method, &request).await {
+    /// Makes a unary call, in the shared stream or as an ordinary call. After `send_by` a congested stream refuses it.
+    pub(crate) async fn call(
+        self,
+        method: &'static str,
+        request: Request<Bytes>,
+        send_by: Option<Instant>,
+    ) -> Result<Response<Bytes>, Status> {
+        if let Some(response) = self.call_in_stream(method, &request, send_by).await {
             return response;
         }
         self.call_unmultiplexed(method, request).await
@@ -140,13 +152,14 @@ impl Connection {
         &self,
         method: &'static str,
         request: &Request<Bytes>,
+        send_by: Option<Instant>,
     ) -> Option<Result<Response<Bytes>, Status>> {
         let slot = self.slot.as_ref()?;
         if request.get_ref().len() > limits::MULTIPLEXED_BYTES {
             return None;
         }
         for _ in 0..MAX_STREAM_ATTEMPTS {
-            let waiting = self.send(slot, method, request)?;
+            let waiting = self.send(slot, method, request, send_by)?;
             match waiting.outcome().await {
                 Outcome::Responded(response) => return Some(Ok(Response::new(response))),
                 Outcome::Failed(status) => return Some(Err(status)),
@@ -161,7 +174,13 @@ impl Connection {
     }
 
     /// Puts a call into the stream, and opens one if necessary. Returns `None` if the call must be made as an ordinary call.
-    fn send(&self, slot: &Mutex<StreamSlot>, method: &str, request: &Request<Bytes>) -> Option<PendingCall> {
+    fn send(
+        &self,
+        slot: &Mutex<StreamSlot>,
+        method: &str,
+        request: &Request<Bytes>,
+        send_by: Option<Instant>,
+    ) -> Option<PendingCall> {
         let metadata = request.metadata();
         let request = request.get_ref().clone();
         let mut call = MultiplexedCall { number: 0, method: method.to_owned(), request, headers: headers(metadata) };
@@ -174,13 +193,13 @@ impl Connection {
             if is_urgent_call(method) && lock(&calls.0).waiting.len() >= limits::MULTIPLEXED_CALLS / 2 {
                 return None;
             }
-            match Calls::add(calls, call) {
+            match Calls::add(calls, call, send_by) {
                 Ok(waiting) => return Some(waiting),
                 Err(unsent_call) => call = unsent_call,
             }
         }
         let calls = Arc::<Calls>::default();
-        let waiting = Calls::add(&calls, call).ok();
+        let waiting = Calls::add(&calls, call, send_by).ok();
         slot.open = Some(OpenStream(calls.clone()));
         tokio::spawn(calls.run(self.received.count(self.channel.clone()), metadata.get(AUTHORIZATION).cloned()));
         waiting
@@ -211,7 +230,7 @@ struct State {
     /// The number of the last call.
     last_number: u64,
     /// The calls that have not been sent yet, in the order of their numbers.
-    queue: Vec<MultiplexedCall>,
+    queue: VecDeque<QueuedCall>,
     /// The numbers of sent calls that their callers have cancelled, and whose cancellation has not been sent to the
     /// node yet.
     cancellations: Vec<u64>,
@@ -229,7 +248,44 @@ struct State {
     ended: bool,
 }
 
+struct QueuedCall {
+    call: MultiplexedCall,
+    send_by: Option<Instant>,
+}
+
 impl State {
+    /// Hands a caller its outcome, unless it has given up.
+    fn complete(&mut self, number: u64, outcome: Outcome) {
+        if let Some(waiting) = self.waiting.remove(&number) {
+            self.resuming += 1;
+            // The caller may be giving up right now.
+            let _ = waiting.send(outcome);
+        }
+    }
+
+    /// How many of the queued calls fit into the next message.
+    fn batch_len(&self) -> usize {
+        let mut bytes = 0;
+        let fits = |queued: &&QueuedCall| {
+            let fits = bytes < BATCH_BYTES;
+            bytes += queued.call.encoded_len();
+            fits
+        };
+        self.queue.iter().take(limits::MULTIPLEXED_CALLS).take_while(fits).count()
+    }
+
+    /// Refuses the oldest calls, as long as they are late and the queue holds more than one message.
+    fn refuse_late_calls(&mut self) {
+        while self.queue.front().is_some_and(|first| first.send_by.is_some_and(|send_by| send_by < Instant::now()))
+            && self.batch_len() < self.queue.len()
+            && let Some(late) = self.queue.pop_front()
+        {
+            let reason = "this client makes calls faster than the node reads them".into();
+            let refusal = Error::ResourceExhausted { cause: Cause::Overloaded, reason, retry_after_ms: RETRY_AFTER_MS };
+            self.complete(late.call.number, Outcome::Failed(refusal.into()));
+        }
+    }
+
     fn close(&mut self) {
         self.closed = true;
         self.wake();
@@ -244,14 +300,14 @@ impl State {
 
 impl Calls {
     /// Assigns a number to a call and queues it. Returns the call as the error if the stream accepts no more calls.
-    fn add(calls: &Arc<Self>, call: MultiplexedCall) -> Result<PendingCall, MultiplexedCall> {
+    fn add(calls: &Arc<Self>, call: MultiplexedCall, send_by: Option<Instant>) -> Result<PendingCall, MultiplexedCall> {
         let mut state = lock(&calls.0);
         if state.ended || state.closed {
             return Err(call);
         }
         state.last_number += 1;
         let number = state.last_number;
-        state.queue.push(MultiplexedCall { number, ..call });
+        state.queue.push_back(QueuedCall { call: MultiplexedCall { number, ..call }, send_by });
         let (sender, outcome) = oneshot::channel();
         state.waiting.insert(number, sender);
         state.wake();
@@ -285,14 +341,8 @@ impl Calls {
             state.close();
         }
         for MultiplexedAnswer { number, response, status } in responses {
-            if let Some(waiting) = state.waiting.remove(&number) {
-                state.resuming += 1;
-                // The caller may have given up in the meantime.
-                let _ = waiting.send(match status {
-                    None => Outcome::Responded(response),
-                    Some(status) => Outcome::Failed(to_status(status)),
-                });
-            }
+            let outcome = status.map_or(Outcome::Responded(response), |status| Outcome::Failed(to_status(status)));
+            state.complete(number, outcome);
         }
     }
 
@@ -301,8 +351,8 @@ impl Calls {
     fn end(&self, status: &Status, opened: bool) {
         let mut state = lock(&self.0);
         state.ended = true;
-        let first_unsent = match state.queue.first() {
-            Some(call) if opened => call.number,
+        let first_unsent = match state.queue.front() {
+            Some(first) if opened => first.call.number,
             _ => u64::MAX,
         };
         state.queue.clear();
@@ -361,9 +411,9 @@ impl Drop for PendingCall {
             state.resuming = state.resuming.saturating_sub(1);
             return;
         }
-        match state.queue.iter().position(|call| call.number == self.number) {
-            Some(index) => drop(state.queue.remove(index)),
-            None => {
+        match state.queue.binary_search_by_key(&self.number, |queued| queued.call.number) {
+            Ok(index) => drop(state.queue.remove(index)),
+            Err(_) => {
                 state.cancellations.push(self.number);
                 state.wake();
             }
@@ -394,14 +444,9 @@ impl Stream for Outgoing {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        let mut bytes = 0;
-        let batch = state.queue.iter().take(limits::MULTIPLEXED_CALLS).take_while(|call| {
-            let fits = bytes < BATCH_BYTES;
-            bytes += call.encoded_len();
-            fits
-        });
-        let batch_len = batch.count();
-        let calls = state.queue.drain(..batch_len).collect();
+        state.refuse_late_calls();
+        let batch_len = state.batch_len();
+        let calls = state.queue.drain(..batch_len).map(|queued| queued.call).collect();
         Poll::Ready(Some(MultiplexRequest { calls, given_up: std::mem::take(&mut state.cancellations) }))
     }
 }
@@ -411,7 +456,7 @@ mod tests {
     use super::*;
 
     fn call(calls: &Arc<Calls>) -> PendingCall {
-        Calls::add(calls, MultiplexedCall::default()).unwrap()
+        Calls::add(calls, MultiplexedCall::default(), None).unwrap()
     }
 
     fn respond(calls: &Calls, callers: &[PendingCall]) {
@@ -439,5 +484,26 @@ mod tests {
         respond(&calls, &completed);
         let _next = call(&calls);
         assert_eq!([poll(&calls), poll(&calls)], [0, 1], "callers that do not run hold up no other");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn late_calls_are_refused_only_while_more_than_a_message_is_queued() {
+        let calls = Arc::default();
+        let add = |patience_ms| {
+            let call = MultiplexedCall { request: vec![0; BATCH_BYTES / 2].into(), ..MultiplexedCall::default() };
+            Calls::add(&calls, call, Some(Instant::now() + Duration::from_millis(patience_ms))).unwrap()
+        };
+        let _after_a_pause = [add(10), add(10)];
+        tokio::time::advance(Duration::from_millis(20)).await;
+        assert_eq!(poll(&calls), 2);
+
+        let late = add(10);
+        let _in_time = [add(50), add(50), add(50)];
+        tokio::time::advance(Duration::from_millis(20)).await;
+        assert_eq!(poll(&calls), 2);
+        let Outcome::Failed(refusal) = late.outcome().await else { panic!("the late call was not refused") };
+        let refusal = Error::from(refusal);
+        assert!(refusal.cause() == Cause::Overloaded && !refusal.may_have_applied(), "{refusal}");
+        assert_eq!(poll(&calls), 1);
     }
 }

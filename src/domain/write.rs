@@ -10,6 +10,7 @@ use meshstore_api::{
         transaction::{Compare, Operation, Transaction},
     },
 };
+use meshstore_core::sweep::Step;
 
 /// One domain call as one transaction, together with the rules for interpreting its outcome.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -72,6 +73,12 @@ pub(crate) struct UniqueIndex {
     pub(crate) name: String,
     pub(crate) collection: String,
     pub(crate) fields: Vec<SortField>,
+}
+
+impl From<Write> for Step {
+    fn from(write: Write) -> Self {
+        Self::Propose(write.guards, write.transaction)
+    }
 }
 
 impl Write {

@@ -336,7 +336,7 @@ fn roll_back_overdue(context: &SweepContext<'_>) -> meshstore_api::Result<Step> 
     let Some(rollback) = topology::confirm::overdue(&view)? else { return Ok(Step::Rest(PAUSE_MS)) };
     tracing::info!("rolling back a change of a topology that was not confirmed");
     let write = meshstore_domain::presence::end_before(&view, &rollback)?.unwrap_or(rollback);
-    Ok(Step::Propose(write.guards, write.transaction))
+    Ok(write.into())
 }
 
 async fn shut_down(

@@ -57,7 +57,7 @@ impl Sweep for Erase {
                 if erasure.stage() == Stage::Audit && erasure.order().audit {
                     write.transaction.then.push(audit::erase::record_of(&erasure));
                 }
-                Step::Propose(write.guards, write.transaction)
+                write.into()
             }
         })
     }

@@ -156,7 +156,7 @@ impl<C: Consumers> Sweep for Degradation<C> {
             return Ok(Step::Rest(PAUSE_MS));
         }
         let write = self.decide(&(context.view)()?, context.wall_ms)?;
-        Ok(write.map_or(Step::Rest(PAUSE_MS), |write| Step::Propose(write.guards, write.transaction)))
+        Ok(write.map_or(Step::Rest(PAUSE_MS), Step::from))
     }
 
     fn begin_anew(&mut self) {

@@ -252,6 +252,6 @@ impl<F: Fn() -> u64 + Send> Sweep for ReuseLinks<F> {
             }
             Ok(())
         })?;
-        Ok(if reports == 0 { Step::Rest(IDLE_PAUSE_MS) } else { Step::Propose(write.guards, write.transaction) })
+        Ok(if reports == 0 { Step::Rest(IDLE_PAUSE_MS) } else { write.into() })
     }
 }

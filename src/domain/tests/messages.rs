@@ -340,7 +340,7 @@ fn ages_are_not_checked_before_any_message_can_have_expired() {
     store.wall_ms = 1_000_000;
     rule(&mut store, "", Some(60_000), None);
     fill(&mut store, "t", 0..300);
-    assert!(reads_of_idle_sweep(&store, &mut trim) > 0);
+    assert_eq!(reads_of_idle_sweep(&store, &mut trim), 305, "the entries, the oldest message, and four settings");
     store.wall_ms += 10_000;
     fill(&mut store, "t", [300]);
     fill(&mut store, "new", [0]);
@@ -359,6 +359,32 @@ fn ages_are_not_checked_before_any_message_can_have_expired() {
 }
 
 #[test]
+fn a_full_mailbox_of_blocked_messages_is_not_read_again_for_each_new_one() {
+    const LIMIT: u64 = 1_500;
+    let mut store = Store::new();
+    let mut trim = Trim::default();
+    let mut sent = 0;
+    let mut send = |store: &mut Store, count: u64| {
+        let mail = |number: u64| Mail::new("f", "t", "").with_id(number.to_string()).with_ordering_key("k");
+        let outgoing = OutgoingMail::new("mail", (sent..sent + count).map(mail).collect(), SendContext::default());
+        let sending = settle::commit(&view(store), None, &outgoing.unwrap(), &Write::default(), Default::default());
+        write(store, sending.unwrap().0).unwrap();
+        sent += count;
+    };
+    (0..3).for_each(|_| send(&mut store, LIMIT / 3));
+    rule(&mut store, "t", None, Some(LIMIT));
+    send(&mut store, 1);
+    assert_eq!(sweep(&mut store, &mut trim), 1);
+    send(&mut store, 1);
+    let reads = Arc::new(AtomicUsize::new(0));
+    let counting = || Box::new(CountingMessages(Frozen(store.pairs.clone()), Arc::clone(&reads)));
+    let view = || Ok(View::new(store.state.meta().revision, counting()));
+    let context = SweepContext { view: &view, wall_ms: store.wall_ms, account: &|scope| store.account(scope) };
+    assert!(matches!(trim.step(&context).unwrap(), Step::Propose(..)));
+    assert!(reads.load(Relaxed) < 50, "{reads:?}");
+}
+
+#[test]
 fn many_small_mailboxes_take_few_steps() {
     let mut store = Store::new();
     rule(&mut store, "", None, Some(5));
@@ -367,7 +393,7 @@ fn many_small_mailboxes_take_few_steps() {
     let context = SweepContext { view: &view, wall_ms: store.wall_ms, account: &|scope| store.account(scope) };
     let mut trim = Trim::default();
     let steps = std::iter::repeat_with(|| trim.step(&context).unwrap()).take_while(|step| matches!(step, Step::Next));
-    assert!((1..10).contains(&steps.count()));
+    assert_eq!(steps.count(), 1);
 }
 
 #[test]
@@ -405,9 +431,9 @@ fn a_message_with_a_future_timestamp_expires_by_log_time() {
     assert_eq!(sweep_after(&mut store, 30_000), 0, "one mark is enough");
     fill(&mut store, "t", [3]);
 
-    // To a clock that is behind, all timestamps are in the future. Its mark must not make any message expire early.
+    // To a clock that is behind, all timestamps are in the future. That must not make any message expire early.
     store.wall_ms -= YEAR_MS;
-    sweep_after(&mut store, 0);
+    assert_eq!(sweep_after(&mut store, 0), 0, "the oldest message has its mark already");
     store.wall_ms += YEAR_MS;
     sweep_after(&mut store, 29_999);
     assert_eq!(timestamps(&store, "t"), [1, 2, 3]);

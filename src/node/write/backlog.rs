@@ -96,7 +96,7 @@ impl Backlog {
     ) -> Result<Ticket> {
         let cost = queued.encoded.cost();
         let wait = self.congestion.time_for(|| self.bulk.cost_ahead(tenant, cost));
-        // Once it has left the queue, it must not time out.
+        // Leaves the write enough time to commit after its wait.
         let patience = (time_left / 3).min(time_left.saturating_sub(2 * self.congestion.target_latency()));
         if urgency == Urgency::Bulk && wait > patience && !Bug::EverythingAdmitted.is_on() {
             let reason = format!(

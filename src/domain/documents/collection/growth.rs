@@ -69,7 +69,7 @@ pub fn sweep(context: &SweepContext<'_>) -> Result<Step> {
     }
     let sizes = all(&view)?.into_iter().map(|(name, scope)| (name, (context.account)(scope)));
     let write = sample(&view, context.wall_ms, sizes.collect())?;
-    Ok(Step::Propose(write.guards, write.transaction))
+    Ok(write.into())
 }
 
 /// Whether today's sample is still missing. Without collections there is nothing to sample.

@@ -1,4 +1,4 @@
-//! Keeps the queues in step with the messages that a write stores or deletes. Every such write passes through here, whichever call created it.
+//! Keeps the queues in step with the messages that a write stores or deletes. Every such write passes through here.
 
 use std::collections::BTreeMap;
 

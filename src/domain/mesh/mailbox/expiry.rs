@@ -107,6 +107,6 @@ impl Sweep for Expire {
         let mut write = Write::default();
         discard(&view, &mut write, &expired, Now { wall_ms: context.wall_ms, ..Now::default() })?;
         let write = enqueue(&view, write)?;
-        Ok(if expired.is_empty() { Step::Next } else { Step::Propose(write.guards, write.transaction) })
+        Ok(if expired.is_empty() { Step::Next } else { write.into() })
     }
 }

@@ -51,7 +51,7 @@ pub(super) fn are_done(view: &View) -> Result<bool> {
 pub fn sweep(context: &SweepContext<'_>) -> Result<Step> {
     const PAUSE_MS: u64 = 1_000;
     let write = step(&(context.view)()?)?;
-    Ok(write.map_or(Step::Rest(PAUSE_MS), |write| Step::Propose(write.guards, write.transaction)))
+    Ok(write.map_or(Step::Rest(PAUSE_MS), Step::from))
 }
 
 /// The next step; `None` if all moves are finished.

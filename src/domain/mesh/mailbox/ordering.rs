@@ -262,7 +262,7 @@ impl Sweep for Unblock {
             }
         }
         if !write.transaction.then.is_empty() {
-            return Ok(Step::Propose(write.guards, write.transaction));
+            return Ok(write.into());
         }
         if bytes > 0 {
             return Ok(Step::Next);

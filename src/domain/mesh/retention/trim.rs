@@ -107,8 +107,7 @@ impl Sweep for Trim {
         let batch = self.take_turns(&view)?;
         if batch.len() > 0 {
             tracing::debug!(messages = batch.len(), "messages that are no longer kept");
-            let write = batch.into_write(&view)?;
-            return Ok(Step::Propose(write.guards, write.transaction));
+            return batch.into_write(&view).map(Step::from);
         }
         if self.pass.is_some() || !self.turns.is_empty() {
             return Ok(Step::Next);

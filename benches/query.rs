@@ -24,8 +24,9 @@ use meshstore_api::{
 use meshstore_core::{Base, State, View, view::Source};
 use meshstore_domain::{
     Write,
+    documents::ValueFilter,
     kv::{index, namespace, query, write},
-    query::{Document, filter::Matcher},
+    query::Document,
 };
 
 const VALUES: u64 = 100_000;
@@ -145,7 +146,7 @@ fn evaluation(criterion: &mut Criterion) {
             r#"[{"field":"age","operator":"gte","value":18},{"or":[{"field":"tags","operator":"contains","value":"x"},{"field":"name","operator":"startsWith","value":"p"}]}]"#,
         ),
     ] {
-        let matcher = Matcher::compile(&Filter::parse(filter).unwrap()).unwrap();
+        let matcher = ValueFilter::new(&Filter::parse(filter).unwrap(), "").unwrap();
         group.bench_function(name, |bencher| bencher.iter(|| black_box(matcher.matches(&document))));
     }
     group.finish();

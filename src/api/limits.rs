@@ -99,11 +99,10 @@ pub const SEARCH_CACHE_BYTES: usize = 32 << 20;
 pub const INDEXES: usize = 16;
 /// Most fields of an index.
 pub const INDEX_FIELDS: usize = 4;
-/// Most ranges of an index that a query reads.
-pub const INDEX_RANGES: usize = 256;
-/// Most matching index entries for which a query fetches the values by point lookups. If more match, it scans the
-/// values.
-pub const INDEX_PICKED: usize = 16_384;
+/// Most ranges of one index for the lists in a filter. Beyond that, further fields of the index do not narrow the search.
+pub const INDEX_RANGES: usize = 1_024;
+/// Most entries of an index that a query reads in order to choose its scan.
+pub const INDEX_PROBE: usize = 1_024;
 /// Largest encoded transaction, in bytes.
 pub const TRANSACTION_BYTES: usize = 4 << 20;
 /// Most changes in a transaction that a client sends as one call.
@@ -284,6 +283,7 @@ const _: () = assert!(WATCHES_PER_CONNECTION < STREAMS_PER_CONNECTION as usize);
 // value, with attributes.
 const _: () = assert!(PAGE_BYTES + 2 * (VALUE_BYTES + ATTRIBUTES_BYTES + 4 * KEY_BYTES) <= CLIENT_DECODE_BYTES);
 const _: () = assert!(PAGE_DEFAULT <= PAGE_MAX);
+const _: () = assert!(FILTER_LIST < INDEX_RANGES);
 // Each item also carries timestamps, revisions, tags and its owner.
 const _: () = assert!(LIST_BYTES + PAGE_MAX * 512 + CURSOR_BYTES < ANSWER_BYTES);
 // Everything that can be stored must fit on a page.

@@ -15,7 +15,7 @@ const INNER: &[&str] = &[
     "CATCH_UP_BYTES",
     "ENTRY_BYTES",
     "ENTRY_PROPOSALS",
-    "INDEX_PICKED",
+    "INDEX_PROBE",
     "INDEX_RANGES",
     "LAYER_OPERATIONS",
     "MULTIPLEXED_BYTES",

@@ -2112,7 +2112,7 @@ type FindRequest struct {
 	// At most 256 KiB. Empty: all documents.
 	FilterJson string      `protobuf:"bytes,4,opt,name=filter_json,json=filterJson,proto3" json:"filter_json,omitempty"`
 	Projection *Projection `protobuf:"bytes,5,opt,name=projection,proto3" json:"projection,omitempty"`
-	// Up to 8 fields. Ties are ordered by id. Empty: documents are ordered by id, or by relevance with `$text`.
+	// Up to 8 fields. Ties are ordered by id. Empty: the order depends on the indexes, or is by relevance with `$text`.
 	Sort []*SortField `protobuf:"bytes,6,rep,name=sort,proto3" json:"sort,omitempty"`
 	// The maximum number of documents on the page, up to 1,000. Absent: 100; 0: none. A page has at most 3.5 MiB: see
 	// `ReadHeader.ended_early`.

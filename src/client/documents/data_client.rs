@@ -61,7 +61,7 @@ impl From<BatchError> for DataClientError {
     }
 }
 
-/// A query of a [`DataClient`]. By default it returns the first 100 documents, in the order of their ids.
+/// A query of a [`DataClient`]. By default it returns 100 documents, in an order that depends on the indexes.
 #[derive(Clone, Debug, Default)]
 pub struct DataQuery {
     filters: Json,

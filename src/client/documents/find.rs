@@ -14,7 +14,7 @@ use super::Documents;
 use crate::{Page, PageRequest, json, pages};
 
 impl Documents {
-    /// Queries the documents that match a filter. The results are in the order of their ids, unless the query is sorted.
+    /// Queries the documents that match a filter. Unless the query is sorted, the order depends on the indexes.
     ///
     /// Errors: `InvalidArgument` if the filter cannot be serialized as JSON.
     pub fn find(&self, filter: &(impl Serialize + ?Sized)) -> Result<Find> {

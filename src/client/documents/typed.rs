@@ -97,7 +97,7 @@ impl<T: Serialize + DeserializeOwned> TypedDocuments<T> {
     ///
     /// Errors: as for [`page`](Self::page).
     pub async fn all(&self, filter: &(impl Serialize + ?Sized)) -> Result<Vec<T>> {
-        self.documents.find(filter)?.all().await?.iter().map(|document| document.parse()).collect()
+        self.documents.find(filter)?.sort_by("_id").all().await?.iter().map(|document| document.parse()).collect()
     }
 
     /// Replaces the fields of a document that `T` has. Its other fields stay; [`Documents::replace`] removes them.

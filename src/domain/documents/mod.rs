@@ -55,7 +55,7 @@ use meshstore_api::{
 use meshstore_store::codec::{self, DecodeError, Kind};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::filter::ValueFilter;
+pub use self::filter::ValueFilter;
 use self::{
     json::path::{Document, Metadata},
     read::projection::Projection,

@@ -13,13 +13,12 @@
 //! * **Nothing is rounded.** Numbers are compared as decimals ([`decimal`]). Texts are compared by their bytes, which is the
 //!   order of their code points. False is less than true, and null equals null. Lists are equal element by element, objects
 //!   member by member in any order; if a member occurs twice, the last one counts.
-//! * **Dates** are compared by time, if the operand is a client's date type or `{"$date": ...}` ([`date_operand`]).
+//! * **Dates** are compared by time, if the operand is a client's date type or `{"$date": ...}`.
 //! * **Values of different types** are not equal, and neither is less than the other. Operands that no value can match (a list
 //!   for `gt`, anything but a list for `in`) are refused.
 //!
-//! [`filter`] evaluates filters, [`value`] reads JSON, and [`order`] encodes fields as bytes in the order of the fields.
+//! [`filter`] has the conditions that indexes serve, [`value`] reads JSON, and [`order`] encodes fields as bytes in the order of the fields.
 
-pub mod date_operand;
 pub(crate) mod datetime;
 pub mod filter;
 pub(crate) mod json_scanner;

@@ -366,6 +366,7 @@ fn for_each<T: DeserializeOwned>(
     mut visit: impl FnMut(&str, T),
 ) -> Result<()> {
     let mut query = DocumentQuery { filter: filter.into(), limit: Some(READ_BATCH), ..DocumentQuery::default() };
+    query.sort = vec![SortField::ascending("_id")];
     query.exclude = vec!["sample_errors".into(), "document".into()];
     loop {
         let search = documents::search(&Actor::internal(SERVICE), repository.name(), &query)?;

@@ -1,4 +1,4 @@
-//! The query executor: reads what the plan finds, filters it, and fills the page.
+//! The query executor: reads what the scan finds, filters it, and fills the page.
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -12,12 +12,15 @@ use meshstore_core::{View, view::IndexEntry};
 use super::{
     Paging, ResultPage, SearchIndex, Searchable,
     entry_filter::EntryFilter,
-    plan::{Candidates, Plan, Span},
+    malformed_cursor,
+    plan::Scan,
+    probe::{RECORD_WORK, Rivals},
+    ranges::Span,
 };
-use crate::list::{Cursor, successor};
+use crate::list::successor;
 
 /// How many records are read at once. This limits the memory used on top of the page.
-const READ_BATCH: usize = 32;
+pub(super) const READ_BATCH: usize = 32;
 /// Largest batch, used while records are small: each range read costs as much as a few dozen small records. Large records may
 /// follow, so this also bounds memory.
 const MAX_READ_BATCH: usize = 128;
@@ -31,6 +34,9 @@ const EXAMINE_OVERHEAD_BYTES: usize = 128;
 /// Length of the hash of the sort fields in a cursor.
 const CHECKSUM_BYTES: usize = 4;
 
+/// Gets each record of a scan, and returns whether to continue.
+type Visitor<'v, E> = dyn FnMut(&mut E, Key, Record) -> Result<bool> + 'v;
+
 /// The page so far.
 struct Page<T> {
     items: Vec<T>,
@@ -40,8 +46,21 @@ struct Page<T> {
     has_more: bool,
     /// The last record.
     last: Option<(Key, Record)>,
-    /// Where the next page begins, once the page is filled and if there is one.
-    next_position: Option<Bytes>,
+    /// The cursor of the next page, once the page is filled and if there is one.
+    next_cursor: String,
+}
+
+impl<T> Page<T> {
+    fn new(paging: &Paging) -> Self {
+        Self {
+            items: vec![],
+            bytes: 0,
+            to_skip: paging.offset,
+            has_more: false,
+            last: None,
+            next_cursor: String::new(),
+        }
+    }
 }
 
 /// The last record of the previous page of a sorted search.
@@ -52,12 +71,13 @@ pub(super) struct LastRecord {
     pub(super) record: Record,
 }
 
-/// Executes the plan of a search.
+/// Plans and executes a search.
 pub(crate) struct Executor<'r, S: Searchable> {
     pub(super) source: &'r S,
     pub(super) view: &'r View,
     pub(super) paging: &'r Paging,
     page: Page<S::Item>,
+    pub(super) rivals: Rivals<'r>,
     pub(super) explanation: Explanation,
     /// Whether records are read with their index entries.
     reads_entries: bool,
@@ -68,61 +88,77 @@ pub(crate) struct Executor<'r, S: Searchable> {
 
 impl<'r, S: Searchable> Executor<'r, S> {
     pub(crate) fn new(source: &'r S, view: &'r View, paging: &'r Paging, explanation: Explanation) -> Self {
-        let page =
-            Page { items: vec![], bytes: 0, to_skip: paging.offset, has_more: false, last: None, next_position: None };
-        let filter_cost = source.filter_cost().max(1);
-        Self { source, view, paging, page, explanation, reads_entries: false, filter_cost, unchecked_bytes: 0 }
+        Self {
+            source,
+            view,
+            paging,
+            page: Page::new(paging),
+            rivals: Rivals::default(),
+            explanation,
+            reads_entries: false,
+            filter_cost: source.filter_cost().max(1),
+            unchecked_bytes: 0,
+        }
     }
 
     /// Fills the page. Errors: `InvalidArgument` for a cursor that this store did not issue; `Refused` if sorting would
     /// take too much memory.
-    pub(crate) fn fill(&mut self, plan: &Plan<'_>) -> Result<()> {
-        self.fill_items(plan)?;
+    pub(crate) fn fill(&mut self, scan: &Scan<'_>) -> Result<()> {
+        if self.paging.zero_limit {
+            return Ok(());
+        }
+        self.fill_items(scan)?;
+        if let Some(winner) = self.take_winner() {
+            self.page = Page::new(self.paging);
+            self.explanation.returned = 0;
+            return self.fill(&winner);
+        }
         let Some((key, record)) = self.page.last.take().filter(|_| self.page.has_more) else { return Ok(()) };
-        let user_key = key.user_bytes();
-        self.page.next_position = Some(match self.paging.sorted {
-            false => user_key,
-            true => [user_key.as_ref(), &sort_key_checksum(&self.source.sort_key(self.view, &key, &record)?)]
-                .concat()
-                .into(),
-        });
+        let (index, sort_key) = match scan {
+            _ if self.paging.sorted => (self.paging.index, Some(self.source.sort_key(self.view, &key, &record)?)),
+            Scan::Index(path) if !path.ordered => {
+                (Some(path.index.scope), Some(self.source.entry(self.view, path.index, &key, &record)?))
+            }
+            _ => (None, None),
+        };
+        let mut position = key.user_bytes().to_vec();
+        position.extend(sort_key.iter().flat_map(|sort_key| sort_key_checksum(sort_key)));
+        self.page.next_cursor = self.paging.cursor(self.view.revision(), index, position.into());
         Ok(())
     }
 
-    fn fill_items(&mut self, plan: &Plan<'_>) -> Result<()> {
+    /// Adds records until the page is full. A scan of an index also ends when a rival wins.
+    fn fill_items(&mut self, scan: &Scan<'_>) -> Result<()> {
         let after = self.paging.after.as_ref().map(|cursor| cursor.position.clone());
         if self.paging.sorted {
             let after = after.map(|position| self.resolve_cursor(&position)).transpose()?;
-            return match plan {
-                Plan::Ordered(path) => self.fill_in_index_order(path, after),
-                plan => self.fill_by_sorting(plan, after),
+            return match scan {
+                Scan::Index(path) => self.fill_in_index_order(path, after),
+                scan => self.fill_by_sorting(scan, after),
             };
         }
-        match (plan, after) {
-            (Plan::Ordered(path), after) => {
-                // All records in its ranges have the same entry, so they are in key order.
+        match scan {
+            Scan::Index(path) => {
+                // With a cursor, all records in its ranges have the same entry, so they are in key order.
                 let key = after.map(|user_key| self.source.records().key(&user_key));
                 let from = key.and_then(|key| path.position(&key)).map(|position| successor(&position));
                 let mut filter = self.entry_filter(path.index);
                 self.scan_index(path, from, |executor, entry| executor.offer_entry(filter.as_mut(), entry))
             }
-            (Plan::Candidates(Candidates { keys, ranked: true, .. }), after) => self.fill_ranked(keys, after),
-            (plan, after) => {
-                let from = after.map(|user_key| successor(&user_key));
-                self.for_each_candidate(plan, from, Self::offer)
-            }
+            Scan::Candidates(candidates) if candidates.ranked => self.fill_ranked(&candidates.keys, after),
+            scan => self.for_each_candidate(scan, after.map(|user_key| successor(&user_key)), Self::offer),
         }
     }
 
-    /// Calls `visit` for each matching record, in any order, until it returns false.
-    pub(crate) fn visit(&mut self, plan: &Plan<'_>, visit: impl FnMut(Key, Record) -> Result<bool>) -> Result<()> {
+    /// Calls `visit` for each matching record of a scan in key order, until it returns false.
+    pub(crate) fn visit(&mut self, scan: &Scan<'_>, visit: impl FnMut(Key, Record) -> Result<bool>) -> Result<()> {
         self.reads_entries = true;
-        self.scan(plan, visit)
+        self.scan(scan, visit)
     }
 
     /// Like [`visit`](Self::visit), but the records may lack their index entries.
-    pub(crate) fn scan(&mut self, plan: &Plan<'_>, mut visit: impl FnMut(Key, Record) -> Result<bool>) -> Result<()> {
-        self.for_each_candidate(plan, None, |executor, key, record| {
+    pub(crate) fn scan(&mut self, scan: &Scan<'_>, mut visit: impl FnMut(Key, Record) -> Result<bool>) -> Result<()> {
+        self.for_each_candidate(scan, None, |executor, key, record| {
             if !executor.examine(&key, &record)? {
                 return Ok(true);
             }
@@ -131,13 +167,26 @@ impl<'r, S: Searchable> Executor<'r, S> {
         })
     }
 
-    /// Counts the matching records by reading them.
-    pub(crate) fn count(&mut self, plan: &Plan<'_>) -> Result<u64> {
-        self.for_each_candidate(plan, None, |executor, key, record| {
-            executor.explanation.returned += u64::from(executor.examine(&key, &record)?);
-            Ok(true)
-        })?;
-        Ok(self.explanation.returned)
+    /// Counts the matching records. Those whose index entries are enough to decide are not read.
+    pub(crate) fn count(&mut self, scan: &Scan<'_>) -> Result<u64> {
+        self.explanation.returned = 0;
+        if let Scan::Index(path) = scan {
+            let mut filter = EntryFilter::new(self.source, self.view, path.index);
+            self.scan_index(path, None, |executor, entry| {
+                let matches = match executor.examine_entry(filter.as_mut(), entry)? {
+                    Some(matches) => matches,
+                    None => executor.examine(&entry.record_key, &executor.record(&entry.record_key)?)?,
+                };
+                executor.explanation.returned += u64::from(matches);
+                Ok(!executor.rivals.has_winner())
+            })?;
+        } else {
+            self.scan(scan, |_, _| Ok(true))?;
+        }
+        match self.take_winner() {
+            Some(winner) => self.count(&winner),
+            None => Ok(self.explanation.returned),
+        }
     }
 
     /// How the search was executed so far.
@@ -147,25 +196,23 @@ impl<'r, S: Searchable> Executor<'r, S> {
 
     /// The finished page.
     pub(crate) fn into_page(self) -> ResultPage<S::Item> {
-        let Page { items, next_position, .. } = self.page;
-        let revision = self.view.revision();
-        let cursor = next_position.map(|position| Cursor { revision, fingerprint: self.paging.fingerprint, position });
-        let next_cursor = cursor.map(|cursor| cursor.encode()).unwrap_or_default();
-        ResultPage { next_cursor, items, explanation: self.explanation }
+        let Page { items, next_cursor, .. } = self.page;
+        ResultPage { items, next_cursor, explanation: self.explanation }
     }
 
     /// Looks up the last record of the previous page: its sort fields, key and content. The cursor contains a hash of the sort
     /// fields, because a transaction may have changed the record since.
     fn resolve_cursor(&self, position: &Bytes) -> Result<LastRecord> {
-        let malformed = || Error::invalid("cursor", "", "must be the next_cursor of the previous page, unchanged");
-        let checksum_start = position.len().checked_sub(CHECKSUM_BYTES).ok_or_else(malformed)?;
+        let checksum_start = position.len().checked_sub(CHECKSUM_BYTES).ok_or_else(malformed_cursor)?;
         let user_key = position.slice(..checksum_start);
         let checksum = position.slice(checksum_start..);
         let key = self.source.records().key(&user_key);
         // Unless the cursor is forged, the record exists in the committed state of this revision.
         let is_committed = self.view.committed().record(&key)?.is_some();
-        let record =
-            self.view.record(&key)?.ok_or_else(|| if is_committed { cursor_record_changed() } else { malformed() })?;
+        let record = self
+            .view
+            .record(&key)?
+            .ok_or_else(|| if is_committed { cursor_record_changed() } else { malformed_cursor() })?;
         let sort_key = self.source.sort_key(self.view, &key, &record)?;
         if sort_key_checksum(&sort_key) != *checksum {
             return Err(cursor_record_changed());
@@ -173,10 +220,13 @@ impl<'r, S: Searchable> Executor<'r, S> {
         Ok(LastRecord { sort_key, user_key, record })
     }
 
+    fn find_record(&self, key: &Key) -> Result<Option<Record>> {
+        if self.reads_entries { self.view.record(key) } else { self.view.record_without_entries(key) }
+    }
+
     /// Reads a record that an index refers to.
     pub(super) fn record(&self, key: &Key) -> Result<Record> {
-        let found = if self.reads_entries { self.view.record(key) } else { self.view.record_without_entries(key) };
-        found?.ok_or_else(|| {
+        self.find_record(key)?.ok_or_else(|| {
             self.view.fault(Fault::bug(format!(
                 "an index names the record {}, which is not there",
                 redact::key(key.as_bytes())
@@ -212,17 +262,26 @@ impl<'r, S: Searchable> Executor<'r, S> {
     /// Whether a record matches the filter.
     pub(super) fn examine(&mut self, key: &Key, record: &Record) -> Result<bool> {
         self.begin_examining(record)?;
-        self.source.matches(self.view, key, record)
+        let matches = self.source.matches(self.view, key, record)?;
+        if !matches {
+            self.waste(RECORD_WORK)?;
+        }
+        Ok(matches)
     }
 
     /// Whether the record of an entry matches the filter; `None` if the entry is not enough to decide.
     pub(super) fn examine_entry(
         &mut self,
-        filter: &mut EntryFilter<'_, S>,
+        filter: Option<&mut EntryFilter<'_, S>>,
         entry: &IndexEntry,
     ) -> Result<Option<bool>> {
+        let Some(filter) = filter else { return Ok(None) };
         self.charge(entry.entry_key.len())?;
-        Ok(filter.matches(entry))
+        let matches = filter.matches(entry);
+        if matches == Some(false) {
+            self.waste(1)?;
+        }
+        Ok(matches)
     }
 
     /// Puts a record on the page if it matches. Returns whether to continue.
@@ -234,11 +293,14 @@ impl<'r, S: Searchable> Executor<'r, S> {
     /// the record is read only if it is returned. It counts as examined either way.
     pub(super) fn offer_entry(&mut self, filter: Option<&mut EntryFilter<'_, S>>, entry: &IndexEntry) -> Result<bool> {
         let key = &entry.record_key;
-        let Some(matches) = filter.map_or(Ok(None), |filter| self.examine_entry(filter, entry))? else {
-            return self.offer(key.clone(), self.record(key)?);
+        let goes_on = match self.examine_entry(filter, entry)? {
+            None => self.offer(key.clone(), self.record(key)?)?,
+            Some(matches) => {
+                self.explanation.values_examined += 1;
+                !matches || self.accept(key.clone(), None)?
+            }
         };
-        self.explanation.values_examined += 1;
-        if matches { self.accept(key.clone(), None) } else { Ok(true) }
+        Ok(goes_on && !self.rivals.has_winner())
     }
 
     /// Skips a matching record, or puts it on the page. Returns whether to continue.
@@ -277,68 +339,83 @@ impl<'r, S: Searchable> Executor<'r, S> {
         Ok(true)
     }
 
-    /// Calls `visit` for each record that the plan finds, until it returns false. The records come in key order, unless
-    /// the plan reads an index in its order. If they come in key order, `from` is the first key to visit.
+    /// Calls `visit` for each record of a scan in key order, from the key `from` on, until it returns false. If a rival wins, the
+    /// remaining records are the winner's.
     pub(super) fn for_each_candidate(
         &mut self,
-        plan: &Plan<'_>,
+        scan: &Scan<'_>,
         from: Option<Vec<u8>>,
         mut visit: impl FnMut(&mut Self, Key, Record) -> Result<bool>,
     ) -> Result<()> {
-        match plan {
-            Plan::Keys(Span { start, end }) => {
-                let mut start = from.unwrap_or_default().max(start.clone());
-                let mut batch_size = READ_BATCH;
-                loop {
-                    let read_records = if self.reads_entries { View::records } else { View::records_without_entries };
-                    let page = read_records(self.view, self.source.records(), &start, end.as_deref(), batch_size)?;
-                    let is_last_batch = page.len() < batch_size;
-                    let read_count = page.len();
-                    let largest = page.iter().map(|(_, record)| record.value.len()).max().unwrap_or_default();
-                    if let Some((key, _)) = page.last() {
-                        start = successor(&key.user_bytes());
-                    }
-                    for (key, record) in page {
-                        self.explanation.keys_examined += 1;
-                        if !visit(self, key, record)? {
-                            return Ok(());
-                        }
-                    }
-                    if is_last_batch {
-                        return Ok(());
-                    }
-                    batch_size = self.next_batch_size(read_count, largest);
-                }
-            }
-            Plan::KeyList(keys) => {
-                let from = from.unwrap_or_default();
-                for key in keys.iter().filter(|key| key.as_ref() >= from.as_slice()) {
-                    self.explanation.keys_examined += 1;
-                    let key = self.source.records().key(key);
-                    if let Some(record) = self.view.record(&key)?
-                        && !visit(self, key, record)?
-                    {
+        let mut stopped_at = None;
+        self.read(scan, &from.unwrap_or_default(), &mut |executor, key, record| {
+            let goes_on = visit(executor, key.clone(), record)?;
+            stopped_at = (goes_on && executor.rivals.has_winner()).then_some(key);
+            Ok(goes_on && stopped_at.is_none())
+        })?;
+        match stopped_at.zip(self.take_winner()) {
+            Some((last, winner)) => self.read(&winner, &successor(&last.user_bytes()), &mut visit),
+            None => Ok(()),
+        }
+    }
+
+    fn read(&mut self, scan: &Scan<'_>, from: &[u8], visit: &mut Visitor<'_, Self>) -> Result<()> {
+        match scan {
+            Scan::Keys(spans) => {
+                for span in spans {
+                    if !self.read_span(span, from, visit)? {
                         break;
                     }
                 }
-                Ok(())
             }
-            Plan::IndexLookup(_, keys) | Plan::Candidates(Candidates { keys, .. }) => {
-                let from = from.unwrap_or_default();
-                let first = keys.partition_point(|key| key.as_ref() < from.as_slice());
-                for key in keys.iter().skip(first) {
+            Scan::Candidates(candidates) => {
+                let first = candidates.keys.partition_point(|key| key.as_ref() < from);
+                for key in candidates.keys.iter().skip(first) {
                     let key = self.source.records().key(key);
                     let record = self.record(&key)?;
                     if !visit(self, key, record)? {
-                        return Ok(());
+                        break;
                     }
                 }
-                Ok(())
             }
-            Plan::Ordered(path) => self.scan_index(path, None, |executor, entry| {
+            Scan::Index(path) => self.scan_index(path, None, |executor, entry| {
                 let record = executor.record(&entry.record_key)?;
                 visit(executor, entry.record_key.clone(), record)
-            }),
+            })?,
+        }
+        Ok(())
+    }
+
+    /// Visits the records in a range of keys. Returns whether to continue.
+    fn read_span(&mut self, span: &Span, from: &[u8], visit: &mut Visitor<'_, Self>) -> Result<bool> {
+        if span.is_single_key() {
+            if span.start.as_slice() < from {
+                return Ok(true);
+            }
+            self.explanation.keys_examined += 1;
+            let key = self.source.records().key(&span.start);
+            return self.find_record(&key)?.map_or(Ok(true), |record| visit(self, key, record));
+        }
+        let mut start = from.max(&span.start).to_vec();
+        let mut batch_size = READ_BATCH;
+        loop {
+            let read_records = if self.reads_entries { View::records } else { View::records_without_entries };
+            let page = read_records(self.view, self.source.records(), &start, span.end.as_deref(), batch_size)?;
+            let read_count = page.len();
+            let largest = page.iter().map(|(_, record)| record.value.len()).max().unwrap_or_default();
+            if let Some((key, _)) = page.last() {
+                start = successor(&key.user_bytes());
+            }
+            for (key, record) in page {
+                self.explanation.keys_examined += 1;
+                if !visit(self, key, record)? {
+                    return Ok(false);
+                }
+            }
+            if read_count < batch_size {
+                return Ok(true);
+            }
+            batch_size = self.next_batch_size(read_count, largest);
         }
     }
 

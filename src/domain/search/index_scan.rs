@@ -1,15 +1,25 @@
-//! Index scans: reads records in the order of an index, forwards or backwards.
+//! Index scans: reads records in the order of an index, forwards, backwards, or skipping repeated values.
 
 use bytes::Bytes;
-use meshstore_api::{Result, model::Key};
+use meshstore_api::{
+    Result,
+    model::{Key, Record},
+};
 use meshstore_core::view::IndexEntry;
 
 use super::{
     Executor, Searchable,
     execute::LastRecord,
-    plan::{ENTRY_BATCH, IndexPath, Span, position_of},
+    plan::Scan,
+    ranges::{ENTRY_BATCH, IndexPath, Span, position_of},
 };
-use crate::list::successor;
+use crate::{
+    list::successor,
+    query::{
+        Field,
+        order::{self, By, IndexedValue},
+    },
+};
 
 impl<S: Searchable> Executor<'_, S> {
     /// Calls `visit` for each record in the order of an index, until it returns false. `from`: the first position to visit.
@@ -140,4 +150,67 @@ impl<S: Searchable> Executor<'_, S> {
         let from = last.map(|(entry, key)| successor(&position_of(&entry, &key)));
         self.scan_index(path, from, offer)
     }
+
+    /// Calls `visit` with at least one matching record for each value of a field. It returns whether the record has a value there,
+    /// since an index does not tell null from a missing one.
+    pub(crate) fn visit_distinct(
+        &mut self,
+        scan: &Scan<'_>,
+        field: &Field,
+        visit: &mut dyn FnMut(&Key, &Record) -> Result<bool>,
+    ) -> Result<()> {
+        let Scan::Index(path) = scan else { return self.scan(scan, |key, record| visit(&key, &record).map(|_| true)) };
+        let by = path.index.by.split_inclusive(|by| by.field == *field).next().unwrap_or_default();
+        for span in &path.spans {
+            self.skip_scan(path, span, by, visit)?;
+            if let Some(winner) = self.take_winner() {
+                return self.visit_distinct(&winner, field, visit);
+            }
+        }
+        Ok(())
+    }
+
+    /// Visits one range of an index. After a record with a value, it skips all entries that are equal in the leading fields `by`.
+    fn skip_scan(
+        &mut self,
+        path: &IndexPath<'_>,
+        span: &Span,
+        by: &[By],
+        visit: &mut dyn FnMut(&Key, &Record) -> Result<bool>,
+    ) -> Result<()> {
+        let mut filter = self.entry_filter(path.index);
+        let mut next = Some(span.start.clone());
+        let mut batch_size = 1;
+        while let Some(start) = next.filter(|_| !self.rivals.has_winner()) {
+            let page = self.view.entries(path.index.scope, &start, span.end.as_deref(), batch_size)?;
+            next = page.last().filter(|_| page.len() == batch_size).map(|last| successor(&last.position));
+            batch_size = (batch_size * 2).min(ENTRY_BATCH);
+            for entry in &page {
+                self.explanation.keys_examined += 1;
+                if self.examine_entry(filter.as_mut(), entry)? == Some(false) {
+                    continue;
+                }
+                let record = self.record(&entry.record_key)?;
+                if !self.examine(&entry.record_key, &record)? {
+                    continue;
+                }
+                self.explanation.returned += 1;
+                if visit(&entry.record_key, &record)?
+                    && let Some(end) = end_of_group(&entry.entry_key, by)
+                {
+                    next = Some(end.into());
+                    batch_size = 1;
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The position after all entries whose leading fields `by` are those of this one; `None` if it has only a part of the last of them.
+fn end_of_group(entry: &[u8], by: &[By]) -> Option<Bytes> {
+    let mut values = Vec::new();
+    let leading = order::decode_fields(entry, by, &mut values)?;
+    Span::beginning(leading).end.filter(|_| matches!(values.last(), Some(IndexedValue::Whole(_))))
 }

@@ -5,12 +5,12 @@
 //! A [`Searchable`] describes what is searched: the values of a namespace, or the documents of a collection.
 //! [`mod@plan`] chooses what to read, and [`execute`] reads it and builds the page. If an index covers all fields of
 //! the filter, the filter is evaluated on its entries ([`entry_filter`]): then only the records of the page are read,
-//! and none for a [`mod@count`].
+//! and none for a count.
 //!
-//! * **Order**: by the sort fields, then by key; without sort fields, by key. Returning results in an index's own order
-//!   would often be faster, but results must not depend on which indexes exist, nor on the backend.
+//! * **Order**: by the sort fields, then by key; without sort fields, by key. A caller that [wants](Wanted) any order may get that
+//!   of an index. Its cursor then names the index, and the next pages are those of a search that is sorted by the index's fields.
 //! * **Pages** are all read at the revision of the first one. A cursor identifies the last record that was returned,
-//!   and says nothing about the plan. That record's position, in an index or among sorted records, is looked up at that
+//!   and the order, but not the plan. That record's position, in an index or among sorted records, is looked up at that
 //!   revision. So cursors work on all nodes and releases. Only inside a transaction can that record change between
 //!   pages. An unsorted query then continues after its key; a sorted query must be restarted if the record's sort
 //!   fields were changed.
@@ -26,14 +26,16 @@
 //! say that some record makes the index unfit for a purpose, such as sorting.
 
 pub(super) mod backfill;
-mod count;
 mod entry_filter;
 mod execute;
 mod index_scan;
 mod phantoms;
 mod plan;
+mod probe;
+mod ranges;
 mod sort;
 
+use bytes::{Buf as _, Bytes};
 use meshstore_api::{
     Error, Result, limits,
     model::{Key, Record, ScopeId, keyspace, query::Explanation},
@@ -41,11 +43,11 @@ use meshstore_api::{
 use meshstore_core::View;
 
 pub(super) use self::{
-    count::count,
     entry_filter::IndexedFields,
     execute::{BYTES_PER_CHECK, Executor},
     phantoms::phantom_guards,
-    plan::{Candidates, ENTRY_BATCH, Plan, Span, plan, plan_count},
+    plan::{Candidates, Scan, Wanted},
+    ranges::{ENTRY_BATCH, Span},
 };
 use super::{
     list::{Cursor, page_limit},
@@ -59,6 +61,9 @@ pub(super) const MARK_PREFIX: &[u8] = &[keyspace::INDEX_MARK];
 pub(super) const TRUNCATED_MARK: &[u8] = &[keyspace::INDEX_MARK];
 /// The lowest possible entry that is not a mark.
 pub(super) const FIRST_ENTRY: &[u8] = &[keyspace::INDEX_MARK + 1];
+
+/// Memory for a key that a search keeps, beyond its bytes.
+const KEY_OVERHEAD_BYTES: usize = 64;
 
 /// Whether an index has marks.
 pub(super) fn has_marks(view: &View, index: u32) -> Result<bool> {
@@ -77,6 +82,9 @@ pub(super) struct SearchIndex {
     pub(super) multikey: bool,
     /// Whether it has marks; `None` if that has not been checked.
     pub(super) has_marks: Option<bool>,
+    pub(super) is_unique: bool,
+    /// Whether a sort by its fields gives its order, as long as it has no marks.
+    pub(super) has_sort_order: bool,
 }
 
 impl SearchIndex {
@@ -129,6 +137,8 @@ pub(super) struct Paging {
     fingerprint: u64,
     /// Whether there are sort fields.
     sorted: bool,
+    /// The scope of the index whose fields are the sort fields, because the first page was read in its order.
+    index: Option<u32>,
     /// Whether the limit is 0, so that the page is empty.
     zero_limit: bool,
 }
@@ -142,15 +152,51 @@ impl Paging {
             let rule = "must be 0 with a cursor: the first page has skipped these entries";
             return Err(Error::invalid("offset", offset.to_string(), rule));
         }
-        Ok(Self {
+        let mut paging = Self {
             limit: page_limit(limit.unwrap_or_default())?,
             bytes: limits::LIST_BYTES,
             offset: usize::try_from(offset).unwrap_or(usize::MAX),
-            after: Cursor::parse(cursor, fingerprint)?,
             fingerprint,
             sorted,
             zero_limit: limit == Some(0),
-        })
+            ..Self::all()
+        };
+        match Cursor::parse(cursor, !fingerprint) {
+            Ok(Some(mut after)) if !sorted => {
+                paging.index = Some(after.position.try_get_u32().map_err(|_| malformed_cursor())?);
+                paging.sorted = true;
+                paging.after = Some(after);
+            }
+            _ => paging.after = Cursor::parse(cursor, fingerprint)?,
+        }
+        Ok(paging)
+    }
+
+    /// The cursor of the next page. One that names an `index` has the inverted fingerprint, so that no node takes it for a key.
+    fn cursor(&self, revision: u64, index: Option<u32>, position: Bytes) -> String {
+        let cursor = match index {
+            None => Cursor { revision, fingerprint: self.fingerprint, position },
+            Some(index) => {
+                let position = [index.to_be_bytes().as_slice(), &position].concat().into();
+                Cursor { revision, fingerprint: !self.fingerprint, position }
+            }
+        };
+        cursor.encode()
+    }
+
+    /// The scope of the index by whose fields the search must be sorted, if the cursor names one.
+    pub(super) fn index(&self) -> Option<u32> {
+        self.index
+    }
+
+    /// How many records the page returns or skips.
+    pub(super) fn size(&self) -> usize {
+        self.limit.saturating_add(self.offset)
+    }
+
+    /// The key of the previous page's last record, unless the search is sorted.
+    pub(super) fn last_key(&self) -> Option<&Bytes> {
+        self.after.as_ref().filter(|_| !self.sorted).map(|cursor| &cursor.position)
     }
 
     /// Requests all records on a single page without limits.
@@ -162,6 +208,7 @@ impl Paging {
             after: None,
             fingerprint: 0,
             sorted: false,
+            index: None,
             zero_limit: false,
         }
     }
@@ -187,6 +234,11 @@ impl Paging {
     pub(super) fn check(&self, view: &View) -> Result<()> {
         self.after.as_ref().map_or(Ok(()), |cursor| cursor.check_revision(view))
     }
+}
+
+/// The error for a cursor that this store did not issue.
+pub(super) fn malformed_cursor() -> Error {
+    Error::invalid("cursor", "", "must be the next_cursor of the previous page, unchanged")
 }
 
 /// The result of a search.

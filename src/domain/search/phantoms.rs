@@ -11,7 +11,7 @@ use meshstore_core::{View, constants::UNCHANGED_KEYS};
 
 use super::{
     SearchIndex,
-    plan::{IndexPath, Span},
+    ranges::{IndexPath, Span},
 };
 use crate::query::filter::Test;
 
@@ -31,7 +31,7 @@ pub(crate) fn phantom_guards(
     // The record that begins to match may be the first with a list in an indexed field.
     indexes.iter_mut().for_each(|index| index.multikey = true);
     let paths = indexes.iter().map(|index| IndexPath::new(index, conjuncts, None));
-    let paths = paths.filter(|path| path.constrained_fields > 0 && path.spans.len() == 1);
+    let paths = paths.filter(|path| path.narrows() && path.spans.len() == 1);
     let Some(path) = paths.max_by_key(IndexPath::selectivity) else { return Ok(None) };
     let Some(Span { start, end: Some(end) }) = path.spans.first() else { return Ok(None) };
     let max_entries = if view.is_uncommitted() { 0 } else { MAX_ENTRIES };

@@ -1,4 +1,4 @@
-//! Sorting without an index: a top-k sort over everything that the plan finds.
+//! Sorting without an index: a top-k sort over everything that the scan finds.
 //!
 //! A first page keeps only the keys that may appear on it. A client that requests a second page is likely to read them all, so
 //! that page reads ahead and sorts as many keys as the node's cache accepts. Otherwise every page would read all records again.
@@ -11,43 +11,41 @@ use meshstore_api::{Error, Result, limits};
 use meshstore_core::view::Source;
 
 use super::{
-    Searchable,
+    KEY_OVERHEAD_BYTES, Searchable,
     execute::{Executor, LastRecord},
-    plan::Plan,
+    plan::Scan,
+    probe::RECORD_WORK,
 };
-
-/// Memory for a key that is kept for sorting, beyond its bytes.
-const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 impl<S: Searchable> Executor<'_, S> {
     /// Fills the page with the matching records in their order. `after`: the last record of the previous page.
-    pub(super) fn fill_by_sorting(&mut self, plan: &Plan<'_>, after: Option<LastRecord>) -> Result<()> {
+    pub(super) fn fill_by_sorting(&mut self, scan: &Scan<'_>, after: Option<LastRecord>) -> Result<()> {
         self.explanation.sorted = true;
         // One extra record shows whether there is a next page.
-        let needed = self.paging.limit.saturating_add(self.paging.offset).saturating_add(1);
+        let needed = self.paging.size().saturating_add(1);
         let after = after.map(|last| SortEntry { sort_key: last.sort_key, key: last.user_key });
         let cache = after.as_ref().and_then(|_| self.view.cache(self.source.records()));
         let (Some(after), Some(cache), Some(query)) = (&after, cache, self.source.cache_name()) else {
-            let sorted = self.sort(plan, after.as_ref(), TopK::new(needed))?;
+            let sorted = self.sort(scan, after.as_ref(), TopK::new(needed))?;
             return self.push_keys(sorted.keys.get(self.paging.offset..).unwrap_or_default());
         };
-        let name = format!("sorted at {}: {query}", self.view.revision());
+        let name = format!("sorted at {} by {:?}: {query}", self.view.revision(), self.paging.index);
         let cached = cache.get::<SortedKeys>(&name);
         if let Some(keys) = cached.as_ref().and_then(|cached| cached.after(&after.key, needed)) {
             return self.push_keys(keys);
         }
         let top_k = TopK::reading_ahead(needed, cache.max_result_bytes());
-        let sorted = Arc::new(self.sort(plan, Some(after), top_k)?);
+        let sorted = Arc::new(self.sort(scan, Some(after), top_k)?);
         cache.put(name, Arc::clone(&sorted), sorted.memory_bytes());
         self.push_keys(&sorted.keys)
     }
 
     /// Offers all matching records that sort after `after` to `top_k`, and returns the keys that it has kept.
-    fn sort(&mut self, plan: &Plan<'_>, after: Option<&SortEntry>, mut top_k: TopK) -> Result<SortedKeys> {
-        self.for_each_candidate(plan, None, |executor, key, record| {
+    fn sort(&mut self, scan: &Scan<'_>, after: Option<&SortEntry>, mut top_k: TopK) -> Result<SortedKeys> {
+        self.for_each_candidate(scan, None, |executor, key, record| {
             executor.begin_examining(&record)?;
             let Some(sort_key) = executor.source.sort_key_if_match(executor.view, &key, &record)? else {
-                return Ok(true);
+                return executor.waste(RECORD_WORK).map(|()| true);
             };
             // Most records sort after the page. Reject them before their keys are decoded.
             if top_k.excludes(&sort_key, || key.user_bytes()) {
@@ -82,7 +80,7 @@ struct SortEntry {
 
 impl SortEntry {
     fn memory_bytes(&self) -> usize {
-        self.sort_key.len() + self.key.len() + ENTRY_OVERHEAD_BYTES
+        self.sort_key.len() + self.key.len() + KEY_OVERHEAD_BYTES
     }
 }
 
@@ -149,7 +147,7 @@ impl SortedKeys {
     }
 
     fn memory_bytes(&self) -> usize {
-        self.keys.iter().map(|key| key.len() + ENTRY_OVERHEAD_BYTES).sum()
+        self.keys.iter().map(|key| key.len() + KEY_OVERHEAD_BYTES).sum()
     }
 }
 

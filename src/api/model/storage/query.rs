@@ -78,7 +78,7 @@ pub enum Access {
     Keys,
     /// One or more ranges of an index.
     Index {
-        /// The name of the index.
+        /// The name of the index. For a union of several, their names with [`Access::UNION_SEPARATOR`] between them.
         name: String,
         /// How many of its fields, from the first, restrict the ranges. 0 if the whole index is scanned for its order.
         fields: u32,
@@ -87,6 +87,11 @@ pub enum Access {
         /// Whether the index provides the requested order.
         ordered: bool,
     },
+}
+
+impl Access {
+    /// Separates the names of indexes that serve different alternatives of a filter.
+    pub const UNION_SEPARATOR: &str = " | ";
 }
 
 /// An index on fields of the values of a namespace.

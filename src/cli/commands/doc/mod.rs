@@ -121,7 +121,7 @@ enum Command {
         filter: String,
         #[command(flatten)]
         projection: ProjectionArgs,
-        /// Fields to sort by, such as item,-at; a minus or `desc` means descending order [default: by ID]
+        /// Fields to sort by, such as item,-at; a minus or `desc` means descending order [default: any order]
         #[arg(long, value_name = "FIELDS", default_value = "", hide_default_value = true, allow_hyphen_values = true)]
         sort: String,
         /// Maximum number of documents, 0 to 1000 [default: all; 100 in a table on a terminal]

@@ -1,36 +1,37 @@
 //! Conditions on a field, one for each operator, and how they are evaluated.
 
-use std::{cmp::Ordering, fmt};
+use std::cmp::Ordering;
 
 use meshstore_api::model::transaction::Relation;
 use regex::Regex;
 use serde_json::value::RawValue;
 
-use super::Matcher;
+use super::{
+    Matcher,
+    operand::{Operand, OperandSet},
+};
 use crate::{
     documents::json::{
-        compare, datetime,
+        compare,
         path::{Document, FoundValue, Metadata, elements},
         tree::write_name,
     },
-    query::{
-        decimal::Decimal,
-        filter::{Check, OPERANDS_PER_COST},
-        value::Value,
-    },
+    query::{decimal::Decimal, filter::Check, value::Value},
 };
 
 /// A condition on the values that were found under a path.
 #[derive(Clone, Debug)]
 pub(super) enum Condition {
     Equal(Operand),
-    In(Vec<Operand>),
+    In(OperandSet),
     /// The value has the operand's type, and stands in this relation to it.
     Relates(Relation, Operand),
     Exists(bool),
     Size(u64),
     /// A string contains this substring, or a list contains this element.
     Contains(Check),
+    /// A list contains this date.
+    ContainsDate(Operand),
     StartsWith(Vec<u8>),
     EndsWith(Vec<u8>),
     Matches(Pattern),
@@ -47,41 +48,6 @@ pub(super) enum Condition {
     Element(ElementMatcher),
     /// At least one of these does not hold.
     Not(Vec<Condition>),
-}
-
-/// The operand of a comparison.
-#[derive(Clone, Debug)]
-pub(super) struct Operand {
-    pub(super) value: Value<'static>,
-    /// Its normalised form, if it is a datetime.
-    pub(super) datetime: Option<Value<'static>>,
-    /// Set if the operand is marked as a date. It is then compared by time, whether or not the schema declares the
-    /// field.
-    pub(super) date_type: Option<DateType>,
-    pub(super) json: AsWritten,
-    /// Whether objects with the same members in another order are equal to it.
-    pub(super) ignores_member_order: bool,
-}
-
-/// How a filter marks an operand as a date.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum DateType {
-    /// `{"$date": ...}`. It matches only datetimes.
-    Extended,
-    /// `{"$date": ...}` around a string with a [type mark](datetime::has_type_mark). It keeps all its digits, and is also
-    /// compared with days and local times, as a string.
-    Marked,
-}
-
-/// An operand's original JSON, including any type marks that the client added.
-#[derive(Clone)]
-pub(super) struct AsWritten(pub(super) String);
-
-/// Prints only a placeholder, so that filters which differ only in spelling [imply](Matcher::implies) each other.
-impl fmt::Debug for AsWritten {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("_")
-    }
 }
 
 /// A condition on an element of a list.
@@ -110,6 +76,8 @@ pub(super) struct Pattern {
     pub(super) regex: Regex,
     /// Whether it has a `$`, which also matches before a newline that ends the text.
     pub(super) has_end_anchor: bool,
+    /// What every matching text begins with.
+    pub(super) prefix: Vec<u8>,
 }
 
 /// A type of `$type`.
@@ -132,38 +100,12 @@ pub(super) enum ValueType {
     Object,
 }
 
+/// Comparing with this many operands of a list costs about as much as reading a small value.
+const OPERANDS_PER_COST: usize = 32;
 /// A regular expression takes about as long as reading its text this many times.
 const REGEX_COST: usize = 8;
 /// Maximum number of digits that a double keeps.
 const DOUBLE_DIGITS: usize = 17;
-
-impl Operand {
-    /// Compares a value with the operand; `None` if their types differ. `is_datetime` is set if the field holds
-    /// datetimes.
-    fn compare(&self, found: &Value<'_>, is_datetime: bool) -> Option<Ordering> {
-        let normalized = if is_datetime || self.date_type.is_some() { datetime::try_normalize(found) } else { None };
-        let as_datetime = self.datetime.as_ref().unwrap_or(&self.value);
-        let (found, operand) = match (&normalized, self.date_type) {
-            (Some(datetime), _) => (datetime, as_datetime),
-            (None, Some(DateType::Extended)) => return None,
-            (None, Some(DateType::Marked)) if !datetime::begins_with_day(found) => return None,
-            (None, _) if is_datetime => (found, as_datetime),
-            (None, _) => (found, &self.value),
-        };
-        compare::same_type(found, operand).then(|| compare::order(found, operand))
-    }
-
-    fn equals(&self, found: &Value<'_>, is_datetime: bool) -> bool {
-        if self.ignores_member_order && !self.value.is_scalar() {
-            return found.equals(&self.value);
-        }
-        self.compare(found, is_datetime).is_some_and(Ordering::is_eq)
-    }
-
-    pub(super) fn is_null(&self) -> bool {
-        matches!(self.value, Value::Null)
-    }
-}
 
 impl Condition {
     /// Whether it holds for the values that were found under a path. `is_datetime`: the field holds datetimes.
@@ -177,8 +119,7 @@ impl Condition {
                 operand.is_null() && is_missing() || any(&|value| operand.equals(value, is_datetime))
             }
             Self::In(operands) => {
-                operands.iter().any(Operand::is_null) && is_missing()
-                    || any(&|value| operands.iter().any(|operand| operand.equals(value, is_datetime)))
+                is_missing() && operands.has(&Value::Null, false) || any(&|value| operands.has(value, is_datetime))
             }
             Self::Relates(relation, operand) => {
                 operand.is_null() && relation.holds(&0, &0) && is_missing()
@@ -194,6 +135,9 @@ impl Condition {
                 _ => false,
             }),
             Self::Contains(check) => any_unexpanded(&|value| check.holds(value)),
+            Self::ContainsDate(date) => {
+                any_unexpanded(&|value| elements(value).iter().any(|element| date.equals(element, false)))
+            }
             Self::StartsWith(prefix) => any(&|value| matches!(value, Value::Text(text) if text.starts_with(prefix))),
             Self::EndsWith(suffix) => any(&|value| matches!(value, Value::Text(text) if text.ends_with(suffix))),
             Self::Matches(pattern) => any(&|value| match value {
@@ -216,7 +160,7 @@ impl Condition {
     /// The approximate cost of evaluating the condition, in passes over a value.
     pub(super) fn cost(&self) -> usize {
         match self {
-            Self::In(operands) => 1 + operands.len() / OPERANDS_PER_COST,
+            Self::In(operands) => 1 + operands.unsorted() / OPERANDS_PER_COST,
             Self::Matches(_) => REGEX_COST,
             Self::Not(conditions)
             | Self::All(conditions)

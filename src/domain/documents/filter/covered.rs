@@ -44,7 +44,7 @@ impl Matcher {
         fields: &IndexedFields<'_>,
         datetimes: &[Vec<Segment>],
     ) -> Option<bool> {
-        self.root.matches_fields(fields, datetimes)
+        self.root.decide(&|path, conditions, _| decide_field(path, conditions, fields, datetimes))
     }
 }
 
@@ -54,36 +54,40 @@ fn is_field_of(field: &Field, path: &[Segment]) -> bool {
 }
 
 impl Node {
-    fn matches_fields(&self, fields: &IndexedFields<'_>, datetimes: &[Vec<Segment>]) -> Option<bool> {
-        let verdict = |node: &Self| node.matches_fields(fields, datetimes);
+    /// Like [`Node::holds`], for a `test` that may be unable to decide.
+    pub(super) fn decide(&self, test: &impl Fn(&Path, &[Condition], bool) -> Option<bool>) -> Option<bool> {
         match self {
-            Self::All(nodes) => combine(nodes.iter().map(verdict), false),
-            Self::Any(nodes) => combine(nodes.iter().map(verdict), true),
-            Self::Not(node) => verdict(node).map(|matches| !matches),
-            Self::Field(Path::Builtin(_), _) => None,
-            Self::Field(Path::Id, conditions) => {
-                Some(all_hold(conditions, Some(Value::Text(Cow::Borrowed(fields.key))), false))
-            }
-            Self::Field(Path::Member(path), conditions) => {
-                let (field, IndexedValue::Whole(value)) = fields.iter().find(|(field, _)| is_field_of(field, path))?
-                else {
-                    return None;
-                };
-                let is_datetime = datetimes.contains(path);
-                let is_normalized = !matches!(field, Field::Value(indexed) if indexed == path);
-                if is_normalized && !(is_datetime && conditions.iter().all(is_comparison)) {
-                    return None;
-                }
-                let borrowed = match value {
-                    Value::Text(text) => Value::Text(Cow::Borrowed(text.as_ref())),
-                    value => value.clone(),
-                };
-                let matches = all_hold(conditions, Some(borrowed), is_datetime);
-                let may_be_missing = matches!(value, Value::Null);
-                (!may_be_missing || all_hold(conditions, None, is_datetime) == matches).then_some(matches)
-            }
+            Self::All(nodes) => combine(nodes.iter().map(|node| node.decide(test)), false),
+            Self::Any(nodes) => combine(nodes.iter().map(|node| node.decide(test)), true),
+            Self::Not(node) => node.decide(test).map(|matches| !matches),
+            Self::Field(path, conditions) => test(path, conditions, false),
+            Self::Exact(path, conditions) => test(path, conditions, true),
         }
     }
+}
+
+fn decide_field(
+    path: &Path,
+    conditions: &[Condition],
+    fields: &IndexedFields<'_>,
+    datetimes: &[Vec<Segment>],
+) -> Option<bool> {
+    let path = match path {
+        Path::Builtin(_) => return None,
+        Path::Id => return Some(all_hold(conditions, Some(&Value::Text(Cow::Borrowed(fields.key))), false)),
+        Path::Member(path) => path,
+    };
+    let (field, IndexedValue::Whole(value)) = fields.iter().find(|(field, _)| is_field_of(field, path))? else {
+        return None;
+    };
+    let is_datetime = datetimes.contains(path);
+    let is_normalized = !matches!(field, Field::Value(indexed) if indexed == path);
+    if is_normalized && !(is_datetime && conditions.iter().all(is_comparison)) {
+        return None;
+    }
+    let matches = all_hold(conditions, Some(value), is_datetime);
+    let may_be_missing = matches!(value, Value::Null);
+    (!may_be_missing || all_hold(conditions, None, is_datetime) == matches).then_some(matches)
 }
 
 /// Three-valued AND (if `decisive` is false) or OR (if true): any verdict equal to `decisive` is the result; otherwise
@@ -101,7 +105,11 @@ fn combine(verdicts: impl Iterator<Item = Option<bool>>, decisive: bool) -> Opti
 }
 
 /// Whether all conditions hold for a non-list value, which is `None` if it is missing.
-fn all_hold(conditions: &[Condition], value: Option<Value<'_>>, is_datetime: bool) -> bool {
+pub(super) fn all_hold(conditions: &[Condition], value: Option<&Value<'_>>, is_datetime: bool) -> bool {
+    let value = value.map(|value| match value {
+        Value::Text(text) => Value::Text(Cow::Borrowed(text.as_ref())),
+        value => value.clone(),
+    });
     let found = [FoundValue { value, expands_lists: true }];
     conditions.iter().all(|condition| condition.matches(&found, is_datetime))
 }

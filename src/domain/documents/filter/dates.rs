@@ -5,7 +5,8 @@ use meshstore_api::{Error, Result};
 
 use super::{
     Matcher,
-    condition::{Condition, ElementMatcher, ElementTest, Operand},
+    condition::{Condition, ElementMatcher, ElementTest},
+    operand::Operand,
 };
 use crate::{
     documents::json::{datetime, path::Path},

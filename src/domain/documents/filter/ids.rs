@@ -4,7 +4,8 @@ use meshstore_api::{Error, Result};
 
 use super::{
     Matcher, Node,
-    condition::{Condition, DateType, Operand},
+    condition::Condition,
+    operand::{DateType, Operand, OperandSet},
 };
 use crate::{
     documents::json::path::{Path, id_text},
@@ -24,7 +25,7 @@ fn convert_node(node: &mut Node) -> Result<()> {
         Node::All(nodes) | Node::Any(nodes) => nodes.iter_mut().try_for_each(convert_node),
         Node::Not(node) => convert_node(node),
         Node::Field(Path::Id, conditions) => conditions.iter_mut().try_for_each(convert_condition),
-        Node::Field(..) => Ok(()),
+        Node::Field(..) | Node::Exact(..) => Ok(()),
     }
 }
 
@@ -38,7 +39,11 @@ fn convert_condition(condition: &mut Condition) -> Result<()> {
     };
     match condition {
         Condition::Equal(operand) => convert(operand),
-        Condition::In(operands) => operands.iter_mut().for_each(convert),
+        Condition::In(operands) => {
+            let mut converted = operands.to_vec();
+            converted.iter_mut().for_each(convert);
+            *operands = OperandSet::new(converted);
+        }
         Condition::All(conditions) | Condition::Not(conditions) => {
             conditions.iter_mut().try_for_each(convert_condition)?
         }

@@ -10,7 +10,8 @@ use meshstore_api::model::transaction::Relation;
 
 use super::{
     Matcher, Node,
-    condition::{Condition, ElementMatcher, ElementTest, Operand},
+    condition::{Condition, ElementMatcher, ElementTest},
+    operand::Operand,
 };
 use crate::{
     documents::json::{
@@ -19,7 +20,7 @@ use crate::{
     },
     query::{
         Field,
-        filter::{Check, Test},
+        filter::{Check, Conditions, Test},
         value::{Segment, Value},
     },
 };
@@ -27,15 +28,13 @@ use crate::{
 /// The conditions found so far.
 struct ConditionCollector<'m> {
     datetimes: &'m [Vec<Segment>],
-    conjuncts: Vec<Test>,
+    found: Conditions,
 }
 
 impl Matcher {
     /// The conditions that an index can serve. `datetimes` are the fields that the schema declares as datetimes.
-    pub(in crate::documents) fn conjuncts(&self, datetimes: &[Vec<Segment>]) -> Vec<Test> {
-        let mut collector = ConditionCollector { datetimes, conjuncts: Vec::new() };
-        collector.add_node(&self.root, None);
-        collector.conjuncts
+    pub(in crate::documents) fn index_conditions(&self, datetimes: &[Vec<Segment>]) -> Conditions {
+        ConditionCollector::collect(&self.root, datetimes)
     }
 
     /// Whether every document that it matches also matched under the legacy rules, which treat lists on a path and the order
@@ -52,7 +51,7 @@ fn is_legacy_compatible(node: &Node, negated: bool) -> bool {
         Node::Field(Path::Member(path), conditions) => {
             conditions.iter().all(|condition| condition_is_legacy_compatible(condition, path, negated))
         }
-        Node::Field(..) => true,
+        Node::Field(..) | Node::Exact(..) => true,
     }
 }
 
@@ -81,10 +80,22 @@ fn matches_missing(condition: &Condition) -> bool {
 }
 
 impl ConditionCollector<'_> {
+    fn collect(node: &Node, datetimes: &[Vec<Segment>]) -> Conditions {
+        let mut collector = ConditionCollector { datetimes, found: Conditions::default() };
+        collector.add_node(node, None);
+        collector.found
+    }
+
     /// Collects the conditions of a node. Within `$elemMatch`, `prefix` is the path of the list.
     fn add_node(&mut self, node: &Node, prefix: Option<&[Segment]>) {
         match (node, prefix) {
             (Node::All(nodes), _) => nodes.iter().for_each(|node| self.add_node(node, prefix)),
+            (Node::Any(nodes), None) => {
+                self.found.disjunctions.push(nodes.iter().map(|node| Self::collect(node, self.datetimes)).collect());
+            }
+            (Node::Exact(Path::Member(path), conditions), None) => {
+                conditions.iter().for_each(|condition| self.add_comparison(path, condition, false));
+            }
             (Node::Field(Path::Member(rest), conditions), Some(prefix)) => {
                 // A numeric segment may select from an element that is itself a list, which the joined path would not
                 // reach.
@@ -104,7 +115,7 @@ impl ConditionCollector<'_> {
             (Node::Field(Path::Id, conditions), None) => {
                 for condition in conditions {
                     if let Some(check) = index_check(condition, |operand| Some(operand.value.clone())) {
-                        self.conjuncts.push(Test { field: Field::Key, check });
+                        self.found.tests.push(Test { field: Field::Key, check, expands_lists: false });
                     }
                 }
             }
@@ -127,15 +138,15 @@ impl ConditionCollector<'_> {
             // The condition also matches if a list element lacks the object that should contain the value, and an index
             // does not have an entry for every such case.
             condition if path.len() > 2 && matches_missing(condition) => {}
-            condition => self.add_comparison(path, condition),
+            condition => self.add_comparison(path, condition, true),
         }
     }
 
     /// Adds the index conditions for a comparison. A datetime gets exact bounds for an index that orders by time, and wider
     /// ones for an index that orders strings.
-    fn add_comparison(&mut self, path: &[Segment], condition: &Condition) {
+    fn add_comparison(&mut self, path: &[Segment], condition: &Condition, expands_lists: bool) {
         let mut push = |path: Vec<Segment>, check: Option<Check>| {
-            self.conjuncts.extend(check.map(|check| Test { field: Field::Value(path), check }));
+            self.found.tests.extend(check.map(|check| Test { field: Field::Value(path), check, expands_lists }));
         };
         let is_date = match condition {
             Condition::Equal(operand) | Condition::Relates(_, operand) => operand.date_type.is_some(),
@@ -146,7 +157,7 @@ impl ConditionCollector<'_> {
         if !holds_datetimes && !is_date {
             return push(path.to_vec(), index_check(condition, |operand| Some(operand.value.clone())));
         }
-        if holds_datetimes && !matches!(condition, Condition::StartsWith(_)) {
+        if holds_datetimes && !matches!(condition, Condition::StartsWith(_) | Condition::Matches(_)) {
             let normalized =
                 |operand: &Operand| Some(operand.datetime.clone().unwrap_or_else(|| operand.value.clone()));
             push(path::datetime_index_path(path), index_check(condition, normalized));
@@ -192,6 +203,7 @@ fn index_check(condition: &Condition, translate: impl Fn(&Operand) -> Option<Val
         Condition::Relates(relation, operand) => translate(operand).map(|value| Check::Relates(*relation, value)),
         Condition::In(operands) => operands.iter().map(translate).collect::<Option<Vec<_>>>().map(Check::In),
         Condition::StartsWith(prefix) => Some(Check::StartsWith(prefix.clone())),
+        Condition::Matches(pattern) if !pattern.prefix.is_empty() => Some(Check::StartsWith(pattern.prefix.clone())),
         _ => None,
     }
 }

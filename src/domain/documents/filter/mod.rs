@@ -20,10 +20,12 @@ mod covered;
 mod dates;
 mod ids;
 mod index_conditions;
+mod operand;
 mod parse;
 mod positional;
 #[cfg(test)]
 mod tests;
+mod tree;
 mod values;
 
 use std::collections::BTreeMap;
@@ -32,9 +34,10 @@ use meshstore_api::{Error, Result, limits, model::json::describe_error_in};
 use serde_json::value::RawValue;
 
 pub(super) use self::condition::ElementMatcher;
-pub(crate) use self::values::ValueFilter;
+pub use self::values::ValueFilter;
 use self::{
-    condition::{Condition, Operand},
+    condition::Condition,
+    operand::Operand,
     parse::{Parser, Subject},
 };
 use super::{
@@ -70,6 +73,8 @@ enum Node {
     Not(Box<Node>),
     /// A field that meets all of these conditions.
     Field(Path, Vec<Condition>),
+    /// Like `Field`, for a [condition tree](tree): the path leads to one value or to none, and no list is expanded.
+    Exact(Path, Vec<Condition>),
 }
 
 /// Splits a JSON object into its members. Errors: `InvalidArgument` naming `location`.
@@ -209,20 +214,21 @@ impl Node {
     }
 
     fn matches(&self, document: &Document<'_>) -> bool {
-        self.holds(&|path, conditions| {
+        self.holds(&|path, conditions, _| {
             let found = path.filter_values(document);
             let is_datetime = path.is_datetime(document.metadata.datetimes);
             conditions.iter().all(|condition| condition.matches(&found, is_datetime))
         })
     }
 
-    /// Evaluates the tree, using `test` to evaluate the conditions on each field.
-    fn holds(&self, test: &impl Fn(&Path, &[Condition]) -> bool) -> bool {
+    /// Evaluates the tree, using `test` to evaluate the conditions on each field, and telling it whether the node is `Exact`.
+    fn holds(&self, test: &impl Fn(&Path, &[Condition], bool) -> bool) -> bool {
         match self {
             Self::All(nodes) => nodes.iter().all(|node| node.holds(test)),
             Self::Any(nodes) => nodes.iter().any(|node| node.holds(test)),
             Self::Not(node) => !node.holds(test),
-            Self::Field(path, conditions) => test(path, conditions),
+            Self::Field(path, conditions) => test(path, conditions, false),
+            Self::Exact(path, conditions) => test(path, conditions, true),
         }
     }
 
@@ -231,7 +237,7 @@ impl Node {
         match self {
             Self::All(nodes) | Self::Any(nodes) => nodes.iter().any(|node| node.any_field(predicate)),
             Self::Not(node) => node.any_field(predicate),
-            Self::Field(path, conditions) => predicate(path, conditions),
+            Self::Field(path, conditions) | Self::Exact(path, conditions) => predicate(path, conditions),
         }
     }
 
@@ -248,7 +254,7 @@ impl Node {
                 let equality = |operand: &'a Operand| Equality { path, value: &operand.value, json: &operand.json.0 };
                 into.extend(conditions.iter().filter_map(Condition::equality_operand).map(equality));
             }
-            Self::Any(_) | Self::Not(_) => {}
+            Self::Any(_) | Self::Not(_) | Self::Exact(..) => {}
         }
     }
 }

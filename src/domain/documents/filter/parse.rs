@@ -7,12 +7,15 @@ use meshstore_api::{
     model::{filter::Operator, transaction::Relation},
 };
 use regex::RegexBuilder;
+use regex_syntax::hir::{Look, literal::Extractor};
 use serde_json::value::RawValue;
 
 use super::{
     Matcher, Node,
-    condition::{AsWritten, Condition, DateType, ElementMatcher, ElementTest, Operand, Pattern, ValueType},
-    members, values,
+    condition::{Condition, ElementMatcher, ElementTest, Pattern, ValueType},
+    members,
+    operand::{AsWritten, DateType, Operand, OperandSet},
+    tree, values,
 };
 use crate::{
     documents::{
@@ -22,7 +25,7 @@ use crate::{
         },
         text::TextQuery,
     },
-    query::{self, date_operand::DateOperand, decimal::Decimal, filter::Check, value::Value},
+    query::{self, Field, decimal::Decimal, filter::Check, value::Value},
 };
 
 /// Longest pattern of a regular expression, in bytes.
@@ -214,7 +217,7 @@ impl Parser {
         match self.subject {
             Subject::Documents => path::parse(location, name),
             Subject::Objects => path::segments(location, name).map(Path::Member),
-            Subject::Values => values::parse_path(location, name),
+            Subject::Values => Field::parse(location, name).map(values::path_of),
         }
     }
 
@@ -295,8 +298,8 @@ impl Parser {
                 other => Ok(Condition::Contains(other)),
             },
             "$contains" if self.is_stored => check(Operator::Contains).map(Condition::Contains),
-            "$contains" => match DateOperand::parse(text, location)? {
-                Some(date) => Ok(Condition::Contains(Check::ContainsDate(date))),
+            "$contains" => match tree::date_operand(text, location)? {
+                Some(date) => Ok(Condition::ContainsDate(date)),
                 None => check(Operator::Contains).map(Condition::Contains),
             },
             "$regex" => match regex_literal(text) {
@@ -360,10 +363,10 @@ impl Parser {
             }
         }
         if mismatches.is_empty() {
-            return Ok(Condition::In(operands));
+            return Ok(Condition::In(OperandSet::new(operands)));
         }
         // There is no OR condition, so use De Morgan's law: NOT (all alternatives fail).
-        mismatches.push(Condition::Not(vec![Condition::In(operands)]));
+        mismatches.push(Condition::Not(vec![Condition::In(OperandSet::new(operands))]));
         Ok(Condition::Not(mismatches))
     }
 
@@ -388,7 +391,7 @@ impl Parser {
             });
         }
         // Nothing matches an empty `$all`.
-        Ok(if conditions.is_empty() { Condition::In(vec![]) } else { Condition::All(conditions) })
+        Ok(if conditions.is_empty() { Condition::In(OperandSet::default()) } else { Condition::All(conditions) })
     }
 
     /// The conditions on an element of a list: operators, or a filter on its members.
@@ -463,25 +466,36 @@ fn parse_regex(text: &str, options: Option<&str>, location: &str) -> Result<Patt
     }
     let mut builder = RegexBuilder::new(&pattern);
     builder.size_limit(MAX_REGEX_BYTES).dfa_size_limit(MAX_REGEX_BYTES);
-    if let Some(options) = options {
-        for option in string(options, location)?.chars() {
-            match option {
-                'i' => builder.case_insensitive(true),
-                'm' => builder.multi_line(true),
-                's' => builder.dot_matches_new_line(true),
-                'x' => builder.ignore_whitespace(true),
-                // Texts are always Unicode.
-                'u' => &mut builder,
-                _ => return Err(Error::invalid(location, options, "must only contain the options i, m, s, x and u")),
-            };
-        }
+    let flags = options.map_or(Ok(String::new()), |options| string(options, location))?;
+    for flag in flags.chars() {
+        match flag {
+            'i' => builder.case_insensitive(true),
+            'm' => builder.multi_line(true),
+            's' => builder.dot_matches_new_line(true),
+            'x' => builder.ignore_whitespace(true),
+            // Texts are always Unicode.
+            'u' => &mut builder,
+            _ => {
+                let rule = "must only contain the options i, m, s, x and u";
+                return Err(Error::invalid(location, options.unwrap_or_default(), rule));
+            }
+        };
     }
     let regex = builder.build().map_err(|error| {
         let reason = error.to_string();
         let reason = reason.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned();
         Error::invalid(location, &pattern, format!("must be a regular expression without look-around: {reason}"))
     })?;
-    Ok(Pattern { regex, has_end_anchor: has_end_anchor(&pattern) })
+    Ok(Pattern { regex, has_end_anchor: has_end_anchor(&pattern), prefix: anchored_prefix(&pattern, &flags) })
+}
+
+/// What every text that a pattern matches begins with; nothing unless it is anchored.
+fn anchored_prefix(pattern: &str, flags: &str) -> Vec<u8> {
+    let parsed = regex_syntax::parse(&format!("(?u{}){pattern}", flags.replace('u', ""))).ok();
+    let anchored = parsed.filter(|parsed| parsed.properties().look_set_prefix().contains(Look::Start));
+    anchored
+        .and_then(|parsed| Extractor::new().extract(&parsed).longest_common_prefix().map(Vec::from))
+        .unwrap_or_default()
 }
 
 /// Whether a pattern has a `$` anchor and no `\z`, which demands the very end of the text and takes precedence.

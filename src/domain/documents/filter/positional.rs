@@ -39,14 +39,21 @@ fn collect_matched_elements<'n>(node: &'n Node, document: &Document<'_>, into: &
             };
             into.extend(conditions.iter().filter_map(first).map(|position| (prefix, position)));
         }
-        Node::Not(_) | Node::Field(..) => {}
+        Node::Not(_) | Node::Field(..) | Node::Exact(..) => {}
     }
 }
 
 /// Whether a single element meets a condition.
 fn element_matches(condition: &Condition, element: &Value<'_>, rest: &[Segment], is_datetime: bool) -> bool {
     match (condition, element) {
-        (Condition::Not(_) | Condition::Exists(_) | Condition::Size(_) | Condition::Contains(_), _) => false,
+        (
+            Condition::Not(_)
+            | Condition::Exists(_)
+            | Condition::Size(_)
+            | Condition::Contains(_)
+            | Condition::ContainsDate(_),
+            _,
+        ) => false,
         (Condition::All(conditions), _) => {
             conditions.iter().any(|condition| element_matches(condition, element, rest, is_datetime))
         }

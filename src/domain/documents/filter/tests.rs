@@ -136,13 +136,36 @@ fn an_invalid_filter_is_refused_with_its_location() {
 #[test]
 fn indexable_conditions_are_extracted() {
     let fields = |filter: &str| {
-        let tests = Matcher::parse(filter).unwrap().conjuncts(&[]);
+        let tests = Matcher::parse(filter).unwrap().index_conditions(&[]).tests;
         tests.iter().map(|test| test.field.to_string()).collect::<Vec<_>>()
     };
     assert_eq!(fields(r#"{"a":1,"$and":[{"b":{"$gt":1}}],"_id":"x"}"#), ["$value.b", "$key", "$value.a"]);
     assert_eq!(fields(r#"{"i":{"$elemMatch":{"sku":"a"}}}"#), ["$value.i.sku"]);
     assert_eq!(fields(r#"{"i":{"$elemMatch":{"$gt":1}}}"#), ["$value.i"]);
     assert!(fields(r#"{"$or":[{"a":1}],"b":{"$ne":1},"_owner":"x"}"#).is_empty());
+}
+
+#[test]
+fn only_a_pattern_that_is_anchored_at_the_start_has_a_prefix() {
+    for (pattern, options, prefix) in [
+        ("^user12@", "", "user12@"),
+        ("\\Aab+c", "su", "ab"),
+        ("^ab?", "", "a"),
+        ("^(abc|abd)", "", "ab"),
+        ("^a b # c", "x", "ab"),
+        ("^12a", "i", "12"),
+        ("^ab", "m", ""),
+        ("^ab|ac", "", ""),
+        ("(^a)?b", "", ""),
+        ("ab", "", ""),
+    ] {
+        let filter = serde_json::json!({"a": {"$regex": pattern, "$options": options}}).to_string();
+        let found = match Matcher::parse(&filter).unwrap().index_conditions(&[]).tests.pop().map(|test| test.check) {
+            Some(crate::query::filter::Check::StartsWith(found)) => found,
+            _ => Vec::new(),
+        };
+        assert_eq!(found, prefix.as_bytes(), "{pattern}");
+    }
 }
 
 #[test]
@@ -208,7 +231,7 @@ fn a_filter_reports_the_position_of_the_matched_element() {
 fn conditions_for_legacy_indexes_miss_no_document() {
     let conditions = |filter: &str| {
         let datetimes = [path::segments("f", "at").unwrap()];
-        let tests = Matcher::parse(filter).unwrap().conjuncts(&datetimes);
+        let tests = Matcher::parse(filter).unwrap().index_conditions(&datetimes).tests;
         tests.iter().map(|test| format!("{} {:?}", test.field, test.check)).collect::<Vec<_>>()
     };
     let tests = conditions(r#"{"at":{"$gte":"2025-11-22T00:00:00Z"}}"#);

@@ -72,7 +72,6 @@ use super::{
 use crate::{
     query::{
         Field,
-        filter::Test,
         order::{self, By},
         value::Segment,
     },
@@ -179,6 +178,10 @@ impl Index {
 
     fn progress_key(&self) -> Key {
         PROGRESS.key(&self.definition.scope.to_be_bytes())
+    }
+
+    pub(super) fn fields(&self) -> &[SortPath] {
+        &self.fields
     }
 
     /// The scope of its entries.
@@ -374,8 +377,13 @@ impl Index {
     }
 
     /// The index as the query planner sees it; `None` if its first field is of no use to the search, which rules out its other
-    /// fields too.
-    fn for_planner(&self, view: &View, is_useful: impl Fn(&Field) -> bool) -> Result<Option<SearchIndex>> {
+    /// fields too. `datetimes` are the fields that the schema declares as datetimes.
+    fn for_planner(
+        &self,
+        view: &View,
+        datetimes: &[Vec<Segment>],
+        is_useful: impl Fn(&Field) -> bool,
+    ) -> Result<Option<SearchIndex>> {
         let by = |SortPath { path, descending }: &SortPath| {
             Some(By { field: path.index_field(&self.datetimes)?, descending: *descending })
         };
@@ -388,7 +396,12 @@ impl Index {
         let has_marks = search::has_marks(view, scope)?;
         let multikey =
             has_marks && !view.entries(scope, MULTIKEY_MARK, prefix_end(MULTIKEY_MARK).as_deref(), 1)?.is_empty();
-        Ok(Some(SearchIndex { name, scope, by, multikey, has_marks: Some(has_marks) }))
+        let is_unique = self.definition.unique > 0;
+        let has_sort_order = self
+            .fields
+            .iter()
+            .all(|SortPath { path, .. }| path.is_datetime(&self.datetimes) == path.is_datetime(datetimes));
+        Ok(Some(SearchIndex { name, scope, by, multikey, has_marks: Some(has_marks), is_unique, has_sort_order }))
     }
 }
 
@@ -444,18 +457,14 @@ pub(super) struct UsableIndexes {
     pub(super) building: Vec<String>,
 }
 
-/// Finds the indexes that can serve a filter, either by narrowing the scan with one of its `conjuncts` or by providing
-/// the order `sort`.
+/// Finds the indexes that have every document that a filter matches, and whose first field is useful to the search.
 pub(super) fn usable_indexes(
     view: &View,
     collection: &Collection,
     matcher: &Matcher,
-    conjuncts: &[&Test],
-    sort: &[By],
+    is_useful: impl Fn(&Field) -> bool,
 ) -> Result<UsableIndexes> {
-    let is_useful = |field: &Field| {
-        conjuncts.iter().any(|test| test.field == *field) || sort.first().is_some_and(|by| by.field == *field)
-    };
+    let datetimes = collection.datetimes();
     let mut ready = Vec::new();
     let mut building = Vec::new();
     for index in collection.indexes.iter().filter(|index| !index.definition.failed && index.text.is_none()) {
@@ -464,7 +473,7 @@ pub(super) fn usable_indexes(
         }
         match index.progress(view)?.behind {
             Some(_) => building.push(index.definition.name.clone()),
-            None if index.serves(matcher, collection.datetimes()) => ready.extend(index.for_planner(view, is_useful)?),
+            None if index.serves(matcher, datetimes) => ready.extend(index.for_planner(view, datetimes, &is_useful)?),
             None => {}
         }
     }

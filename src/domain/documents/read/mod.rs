@@ -25,7 +25,7 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 
-use self::{projection::Projection, related::Related, text_search::Window};
+use self::{projection::Projection, related::Related};
 use super::{
     access::{
         self, Actor,
@@ -42,11 +42,11 @@ use crate::{
     list::{fingerprint, successor},
     query::{
         Field,
-        filter::Test,
+        filter::{Conditions, Test},
         order::By,
         value::{Segment, Value},
     },
-    search::{self, Executor, IndexedFields, Paging, Plan, ResultPage, SearchIndex, Searchable, plan, plan_count},
+    search::{self, Executor, IndexedFields, Paging, ResultPage, Scan, SearchIndex, Searchable, Wanted},
 };
 
 /// Limits on the result of [`distinct_values`]: the number of values, and their bytes.
@@ -66,8 +66,6 @@ pub struct Search {
     paging: Paging,
     /// See [`Searchable::cache_name`].
     cache_name: Option<String>,
-    /// The hits to fetch first if the filter has `$text`.
-    window: Window,
 }
 
 /// Fields by which documents are ordered.
@@ -99,6 +97,12 @@ impl Order {
             order.truncate(if descending { position + 1 } else { position });
         }
         Ok(Self { by: order, is_explicit: !sort.is_empty() })
+    }
+
+    /// The order of the index with this scope, which a cursor names. Errors: `InvalidArgument`.
+    fn of_index(collection: &Collection, scope: u32) -> Result<Self> {
+        let index = collection.indexes.iter().find(|index| index.scope() == scope);
+        Ok(Self { by: index.ok_or_else(search::malformed_cursor)?.fields().to_vec(), is_explicit: true })
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -138,7 +142,6 @@ pub fn search(actor: &Actor, collection: &str, query: &DocumentQuery) -> Result<
     })?;
     let projection = Projection::parse(include, exclude)?;
     related::check_count(related)?;
-    let window = Window::new(*limit, *skip, cursor, fingerprint, !order.is_empty())?;
     Ok(Search {
         actor: actor.clone(),
         collection,
@@ -148,7 +151,6 @@ pub fn search(actor: &Actor, collection: &str, query: &DocumentQuery) -> Result<
         related: related.clone(),
         paging,
         cache_name,
-        window,
     })
 }
 
@@ -165,11 +167,18 @@ impl Search {
         self.paging.check(view)?;
         let restricted = row_level::restrict_for(view, &self.actor, &collection, &self.matcher)?;
         let related = Related::new(view, &self.actor, &collection, &self.related)?;
+        let index_order = self.paging.index().map(|scope| Order::of_index(&collection, scope)).transpose()?;
+        let order = index_order.as_ref().unwrap_or(&self.order);
         let documents = Documents {
             related: related.as_ref(),
-            window: self.window.clone(),
             cache_name: self.cache_name.as_deref(),
-            ..Documents::new(&collection, &restricted, &self.order, &self.projection)
+            // In a transaction, documents could move between the pages. Under a row filter, the order would say something about other
+            // callers' documents.
+            accepts_any_order: !order.is_explicit
+                && self.revision().is_none()
+                && !view.is_uncommitted()
+                && restricted.row_filter.is_none(),
+            ..Documents::new(&collection, &restricted, order, &self.projection)
         };
         let ResultPage { items, next_cursor, mut explanation } = documents.page(view, &self.paging)?;
         if restricted.row_filter.is_some() {
@@ -211,8 +220,8 @@ pub(super) struct Documents<'s> {
     projection: &'s Projection,
     /// The `$text` query if the filter has one, and the collection's text index if there is one.
     text: Option<(&'s TextQuery, Option<&'s Index>)>,
-    /// The text search hits to fetch first.
-    window: Window,
+    /// Whether a page may be in the order of an index, though there are no sort fields.
+    accepts_any_order: bool,
     /// The related documents that are returned with each document.
     related: Option<&'s Related<'s>>,
     cache_name: Option<&'s str>,
@@ -233,7 +242,7 @@ impl<'s> Documents<'s> {
             order,
             projection,
             text,
-            window: Window::default(),
+            accepts_any_order: false,
             related: None,
             cache_name: None,
         }
@@ -261,66 +270,76 @@ impl<'s> Documents<'s> {
         if let Some(found) = self.page_by_text(view, paging)? {
             return Ok(found);
         }
-        self.with_plan(view, |plan, _, explanation| self.run(view, paging, explanation, plan))
+        let sort = self.order.index_order(self.collection.datetimes());
+        let wanted = match self.order.is_empty() {
+            true if self.accepts_any_order => Wanted::AnyOrder,
+            true => Wanted::KeyOrder,
+            false => Wanted::Sorted(sort.as_deref()),
+        };
+        self.execute(view, paging, wanted, |executor, scan, _| executor.fill(scan)).map(|((), page)| page)
     }
 
-    /// Plans a search without `$text`. `run` gets the plan, the conditions by which it was chosen, and its statistics so far.
-    fn with_plan<T>(&self, view: &View, run: impl FnOnce(&Plan<'_>, &[&Test], Explanation) -> Result<T>) -> Result<T> {
-        let datetimes = self.collection.datetimes();
-        let conjuncts = self.matcher.conjuncts(datetimes);
-        let conjuncts: Vec<_> = conjuncts.iter().collect();
-        let sort = self.order.index_order(datetimes);
-        let index::UsableIndexes { ready: indexes, building } = index::usable_indexes(
-            view,
-            self.collection,
-            self.matcher,
-            &conjuncts,
-            sort.as_deref().unwrap_or_default(),
-        )?;
-        let (plan, keys_examined) = plan(view, &indexes, &conjuncts, sort.as_deref())?;
-        run(&plan, &conjuncts, Explanation { access: plan.access(), keys_examined, building, ..Explanation::default() })
-    }
-
-    /// Executes a plan for one page, and reports its statistics to the view.
-    fn run(
+    /// Plans a search without `$text`, has `run` execute it, and reports its statistics to the view.
+    fn execute<T>(
         &self,
         view: &View,
         paging: &Paging,
-        explanation: Explanation,
-        plan: &Plan<'_>,
-    ) -> Result<ResultPage<document::Document>> {
-        if paging.has_zero_limit() {
-            return Ok(ResultPage { items: vec![], next_cursor: String::new(), explanation });
-        }
-        let mut executor = Executor::new(self, view, paging, explanation);
-        let result = executor.fill(plan);
+        wanted: Wanted<'_>,
+        run: impl FnOnce(&mut Executor<'_, Self>, &Scan<'_>, &Conditions) -> Result<T>,
+    ) -> Result<(T, ResultPage<document::Document>)> {
+        let conditions = self.matcher.index_conditions(self.collection.datetimes());
+        let is_useful = |field: &Field| match wanted {
+            Wanted::Sorted(Some([By { field: leading, .. }, ..])) | Wanted::Distinct(leading) if leading == field => {
+                true
+            }
+            _ => conditions.mentions(field),
+        };
+        let index::UsableIndexes { ready, building } =
+            index::usable_indexes(view, self.collection, self.matcher, is_useful)?;
+        let mut executor = Executor::new(self, view, paging, Explanation { building, ..Explanation::default() });
+        let scan = executor.plan(&ready, &conditions, wanted)?;
+        let result = run(&mut executor, &scan, &conditions);
         // Report the statistics even if the search failed, since they help to explain why.
         view.searched(self.collection.name(), executor.explanation());
-        result.map(|()| executor.into_page())
+        Ok((result?, executor.into_page()))
     }
 
-    /// Calls `visit` with each document that matches, in any order, until it returns false.
+    /// Calls `visit` with each document that matches, in id order, until it returns false.
     pub(super) fn visit(&self, view: &View, mut visit: impl FnMut(Key, Record) -> Result<bool>) -> Result<()> {
         self.matcher.check_dates(|path| self.collection.holds_dates(path))?;
-        if self.visit_by_text(view, &mut visit)?.is_some() {
-            return Ok(());
+        if self.visit_by_text(view, &mut visit)?.is_none() {
+            self.execute(view, &Paging::all(), Wanted::KeyOrder, |executor, scan, _| executor.visit(scan, visit))?;
         }
-        self.with_plan(view, |plan, _, explanation| {
-            self.run_unpaged(view, explanation, |executor| executor.visit(plan, visit))
-        })
+        Ok(())
     }
 
-    /// Like [`visit`](Self::visit), for a caller that changes nothing: the records may lack their index entries. Without a sort
-    /// order they are visited in id order.
+    /// Like [`visit`](Self::visit), for a caller that changes nothing: the records may lack their index entries.
     pub(super) fn scan(&self, view: &View, mut visit: impl FnMut(Key, Record) -> Result<bool>) -> Result<Explanation> {
         if let Some(explanation) = self.visit_by_text(view, &mut visit)? {
             return Ok(explanation);
         }
-        self.with_plan(view, |plan, _, explanation| {
-            self.run_unpaged(view, explanation, |executor| {
-                executor.scan(plan, visit).map(|()| executor.explanation().clone())
-            })
-        })
+        let ((), page) =
+            self.execute(view, &Paging::all(), Wanted::KeyOrder, |executor, scan, _| executor.scan(scan, visit))?;
+        Ok(page.explanation)
+    }
+
+    /// Calls `visit` with at least one matching document for each value under a path. It returns whether the document has a value.
+    fn visit_distinct(
+        &self,
+        view: &View,
+        path: &Path,
+        mut visit: impl FnMut(&Key, &Record) -> Result<bool>,
+    ) -> Result<()> {
+        // An index does not have the spelling of a datetime. A transaction would have to guard a range and a document for each value.
+        let can_skip = self.text.is_none() && !path.is_datetime(self.collection.datetimes()) && !view.is_uncommitted();
+        let Some(field) = path.field().filter(|_| can_skip) else {
+            return self.visit(view, |key, record| visit(&key, &record).map(|_| true));
+        };
+        self.matcher.check_dates(|path| self.collection.holds_dates(path))?;
+        self.execute(view, &Paging::all(), Wanted::Distinct(&field), |executor, scan, _| {
+            executor.visit_distinct(scan, &field, &mut visit)
+        })?;
+        Ok(())
     }
 
     /// Calls `visit` with the first `count` documents in MongoDB's order, if an index provides that order. Otherwise
@@ -334,40 +353,41 @@ impl<'s> Documents<'s> {
         if self.text.is_some() || self.order.by.len() != 1 || count > limits::PAGE_MAX as u64 {
             return Ok(None);
         }
-        self.with_plan(view, |plan, conjuncts, explanation| {
-            // Indexes order booleans and objects differently from MongoDB.
-            let differently_ordered = vec![Value::Bool(false), Value::Bool(true), Value::Object("{}".into())];
-            if !matches!(plan, Plan::Ordered(path) if !path.may_end_with(view, conjuncts, differently_ordered.clone())?)
-            {
-                return Ok(None);
-            }
-            let only_ids = Projection::parse(&[path::ID.into()], &[])?;
-            let paging = Paging::new(count.try_into().ok(), 0, "", 0, true)?;
-            let page = Documents { projection: &only_ids, window: Window::default(), ..*self }.run(
-                view,
-                &paging,
-                explanation,
-                plan,
-            )?;
-            if (page.items.len() as u64) < count && !page.next_cursor.is_empty() {
-                return Ok(None);
-            }
-            for document in page.items {
-                let key = self.collection.key(&document.id);
-                let record = view.record(&key)?.ok_or_else(|| not_found(self.collection, &document.id))?;
-                if !visit(key, record)? {
-                    break;
+        let sort = self.order.index_order(self.collection.datetimes());
+        let only_ids = Projection::parse(&[path::ID.into()], &[])?;
+        let paging = Paging::new(count.try_into().ok(), 0, "", 0, true)?;
+        let ids = Documents { projection: &only_ids, ..*self };
+        let (is_served, page) =
+            ids.execute(view, &paging, Wanted::Sorted(sort.as_deref()), |executor, scan, conditions| {
+                // Indexes order booleans and objects differently from MongoDB.
+                let differently_ordered = vec![Value::Bool(false), Value::Bool(true), Value::Object("{}".into())];
+                let tests: Vec<&Test> = conditions.tests.iter().collect();
+                match scan {
+                    Scan::Index(path) if !path.may_end_with(view, &tests, differently_ordered)? => {
+                        executor.fill(scan).map(|()| true)
+                    }
+                    _ => Ok(false),
                 }
+            })?;
+        if !is_served || ((page.items.len() as u64) < count && !page.next_cursor.is_empty()) {
+            return Ok(None);
+        }
+        for document in page.items {
+            let key = self.collection.key(&document.id);
+            let record = view.record(&key)?.ok_or_else(|| not_found(self.collection, &document.id))?;
+            if !visit(key, record)? {
+                break;
             }
-            Ok(Some(page.explanation))
-        })
+        }
+        Ok(Some(page.explanation))
     }
 
     /// Guards that fail if a concurrent write makes a document match.
     pub(super) fn phantom_guards(&self, view: &View) -> Result<Vec<Compare>> {
-        let conjuncts = self.matcher.conjuncts(self.collection.datetimes());
-        let conjuncts: Vec<_> = conjuncts.iter().collect();
-        let indexes = index::usable_indexes(view, self.collection, self.matcher, &conjuncts, &[])?.ready;
+        let conditions = self.matcher.index_conditions(self.collection.datetimes());
+        let conjuncts: Vec<&Test> = conditions.tests.iter().collect();
+        let indexes =
+            index::usable_indexes(view, self.collection, self.matcher, |field| conditions.mentions(field))?.ready;
         let whole_collection = || vec![Compare::unchanged_since(self.collection.documents(), view.revision())];
         Ok(search::phantom_guards(view, indexes, &conjuncts)?.unwrap_or_else(whole_collection))
     }
@@ -383,30 +403,8 @@ impl<'s> Documents<'s> {
         if self.visit_by_text(view, &mut add)?.is_some() {
             return Ok(count);
         }
-        let conjuncts = self.matcher.conjuncts(self.collection.datetimes());
-        let conjuncts: Vec<_> = conjuncts.iter().collect();
-        let indexes = index::usable_indexes(view, self.collection, self.matcher, &conjuncts, &[])?.ready;
-        let report = |explanation: &Explanation| view.searched(self.collection.name(), explanation);
-        if let Some(count) = search::count(self, view, &indexes, &conjuncts, report)? {
-            return Ok(count);
-        }
-        let (plan, keys_examined) = plan_count(view, &indexes, &conjuncts)?;
-        let explanation = Explanation { access: plan.access(), keys_examined, ..Explanation::default() };
-        self.run_unpaged(view, explanation, |executor| executor.count(&plan))
-    }
-
-    /// Executes a plan to its end, and reports its statistics to the view.
-    fn run_unpaged<T>(
-        &self,
-        view: &View,
-        explanation: Explanation,
-        run: impl FnOnce(&mut Executor<'_, Self>) -> Result<T>,
-    ) -> Result<T> {
-        let paging = Paging::all();
-        let mut executor = Executor::new(self, view, &paging, explanation);
-        let result = run(&mut executor);
-        view.searched(self.collection.name(), executor.explanation());
-        result
+        self.execute(view, &Paging::all(), Wanted::Count, |executor, scan, _| executor.count(scan))
+            .map(|(count, _)| count)
     }
 }
 
@@ -575,9 +573,10 @@ pub fn distinct_values(view: &View, actor: &Actor, name: &str, field: &str, filt
     let projection = Projection::default();
     let mut found = BTreeMap::new();
     let mut bytes = 0;
-    Documents::new(&collection, &restricted, &order, &projection).visit(view, |key, record| {
-        let decoded = collection.decode(view, &key, &record)?;
-        for (sort_key, text) in key::distinct(&decoded.document(&record), &path) {
+    Documents::new(&collection, &restricted, &order, &projection).visit_distinct(view, &path, |key, record| {
+        let values = key::distinct(&collection.decode(view, key, record)?.document(record), &path);
+        let has_value = !values.is_empty();
+        for (sort_key, text) in values {
             let length = text.len();
             if found.insert(sort_key, text).is_none() {
                 bytes += length;
@@ -589,7 +588,7 @@ pub fn distinct_values(view: &View, actor: &Actor, name: &str, field: &str, filt
                 )));
             }
         }
-        Ok(true)
+        Ok(has_value)
     })?;
     Ok(found.into_values().collect())
 }

@@ -111,7 +111,7 @@ pub fn suggested_index(filter: &str, sort: &[SortField]) -> Vec<SortField> {
     }
     let mut equal = Vec::new();
     let mut bounded = Vec::new();
-    for test in matcher.conjuncts(&[]) {
+    for test in matcher.index_conditions(&[]).tests {
         let Field::Value(path) = &test.field else { return vec![] };
         match test.check {
             Check::Equal(_) | Check::In(_) => equal.push(path::to_dotted(path)),

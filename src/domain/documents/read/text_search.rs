@@ -1,11 +1,15 @@
 //! Queries with `$text`: the text index finds the documents, and the rest of the filter is checked on each.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use meshstore_api::{
     Error, Result, limits,
-    model::{Key, Record, document::Document, query::Explanation},
+    model::{
+        Key, Record,
+        document::Document,
+        query::{Access, Explanation},
+    },
 };
 use meshstore_core::View;
 
@@ -15,43 +19,13 @@ use crate::{
         index::Index,
         text::{Hit, HitRange, Ranking},
     },
-    list::{Cursor, page_limit},
-    search::{Candidates, Executor, Paging, Plan, ResultPage},
+    search::{Candidates, Executor, Paging, ResultPage, Scan},
 };
 
 /// The factor by which more hits are fetched when the rest of the filter leaves too few for a page.
 const GROWTH_FACTOR: usize = 8;
 /// The batch size for visiting all matching documents. That many fit in memory even if their ids are long.
 const VISIT_BATCH: usize = limits::SORT_BYTES / (2 * limits::KEY_BYTES);
-
-/// The range of hits that a page needs if the rest of the filter rejects none.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Window {
-    /// How many documents the page returns or skips.
-    size: usize,
-    /// The last document of the previous page.
-    after: Option<Bytes>,
-}
-
-impl Window {
-    /// The window of a page. Errors: `InvalidArgument`, see [`Paging::new`].
-    pub(super) fn new(limit: Option<u32>, offset: u64, cursor: &str, fingerprint: u64, sorted: bool) -> Result<Self> {
-        let offset = usize::try_from(offset).unwrap_or(usize::MAX);
-        let after = Cursor::parse(cursor, fingerprint)?.map(|cursor| cursor.position);
-        // The cursor of a sorted query is not a plain key. Ignoring it costs nothing, since a sort reads all hits
-        // anyway.
-        Ok(Self {
-            size: page_limit(limit.unwrap_or_default())?.saturating_add(offset),
-            after: after.filter(|_| !sorted),
-        })
-    }
-
-    /// How many documents to look up first: the window, the last one of the previous page, and one that shows whether there is
-    /// a next page.
-    fn initial_limit(&self) -> usize {
-        self.size.max(1).saturating_add(2)
-    }
-}
 
 /// A text index, and the result of searching it.
 struct TextResult<'s> {
@@ -60,18 +34,22 @@ struct TextResult<'s> {
 }
 
 impl TextResult<'_> {
-    fn plan(&self, hits: &[Hit], ranked: bool) -> Plan<'static> {
-        let keys = hits.iter().map(|found| found.key.clone()).collect();
-        Plan::Candidates(Candidates {
-            index: self.index.definition.name().into(),
-            ranges: self.ranking.lookup_count(),
-            keys,
+    fn scan(&self, hits: &[Hit], ranked: bool) -> Scan<'static> {
+        let access = Access::Index {
+            name: self.index.definition.name().into(),
+            fields: 1,
+            ranges: u32::try_from(self.ranking.lookup_count()).unwrap_or(u32::MAX),
+            ordered: ranked,
+        };
+        Scan::Candidates(Arc::new(Candidates {
+            access,
+            keys: hits.iter().map(|hit| hit.key.clone()).collect(),
             ranked,
-        })
+        }))
     }
 
-    fn explanation(&self, plan: &Plan<'_>) -> Explanation {
-        Explanation { access: plan.access(), keys_examined: self.ranking.examined(), ..Explanation::default() }
+    fn explanation(&self, scan: &Scan<'_>) -> Explanation {
+        Explanation { access: scan.access(), keys_examined: self.ranking.examined(), ..Explanation::default() }
     }
 }
 
@@ -94,13 +72,16 @@ impl Documents<'_> {
     pub(super) fn page_by_text(&self, view: &View, paging: &Paging) -> Result<Option<ResultPage<Document>>> {
         let Some(result) = self.search_text(view)? else { return Ok(None) };
         let ranked = !self.order.is_explicit;
-        // A sort by fields has to read all hits.
-        let mut limit = self.order.is_empty().then_some(self.window.initial_limit());
+        // Two more hits: the last of the previous page, and one that shows whether there is a next. A sort by fields reads all hits.
+        let mut limit = self.order.is_empty().then_some(paging.size().saturating_add(2));
         loop {
-            let range = HitRange { ranked, after: self.window.after.as_ref(), limit };
+            let range = HitRange { ranked, after: paging.last_key(), limit };
             let hits = result.ranking.hits(view, range)?;
-            let plan = result.plan(&hits, ranked);
-            let mut found = self.run(view, paging, result.explanation(&plan), &plan)?;
+            let scan = result.scan(&hits, ranked);
+            let mut executor = Executor::new(self, view, paging, result.explanation(&scan));
+            let filled = executor.fill(&scan);
+            view.searched(self.collection.name(), executor.explanation());
+            let mut found = filled.map(|()| executor.into_page())?;
             let is_exhausted = limit.is_none_or(|limit| hits.len() < limit);
             // If the page filled up before the last hit, fetching more hits would not change it.
             if is_exhausted || !found.next_cursor.is_empty() || paging.has_zero_limit() {
@@ -120,15 +101,14 @@ impl Documents<'_> {
     ) -> Result<Option<Explanation>> {
         let Some(result) = self.search_text(view)? else { return Ok(None) };
         let paging = Paging::all();
-        let empty_plan = result.plan(&[], false);
-        let mut executor = Executor::new(self, view, &paging, result.explanation(&empty_plan));
+        let mut executor = Executor::new(self, view, &paging, result.explanation(&result.scan(&[], false)));
         let mut visit_all = || -> Result<()> {
             let mut after = None;
             let mut has_more = true;
             while has_more {
                 let range = HitRange { ranked: false, after: after.as_ref(), limit: Some(VISIT_BATCH) };
                 let hits = result.ranking.hits(view, range)?;
-                executor.visit(&result.plan(&hits, false), |key, record| {
+                executor.visit(&result.scan(&hits, false), |key, record| {
                     has_more = visit(key, record)?;
                     Ok(has_more)
                 })?;

@@ -32,7 +32,7 @@ impl Source for ReportingSource {
 #[test]
 fn a_count_reads_only_candidates_that_the_index_cannot_decide() {
     let mut store = Store::new(&[IndexSpec::ascending("n")]);
-    let many = limits::INDEX_PICKED as u64 + 100;
+    let many = 2 * limits::INDEX_PROBE as u64;
     let document = |n: u64| NewDocument { json: json!({"n": n, "odd": n % 2}).to_string(), id: n.to_string() };
     for documents in (0..many + 1_000).map(document).collect::<Vec<_>>().chunks(500) {
         store.0.put(
@@ -56,6 +56,20 @@ fn a_count_reads_only_candidates_that_the_index_cannot_decide() {
     assert_eq!(count(&store, json!({"n": {"$gte": 1_000}, "odd": 1})), (many / 2, many));
     store.insert("list", &json!({"n": [2_000, 3_000]}));
     assert_eq!(count(&store, json!({"n": {"$gte": 1_000}})).0, many + 1);
+}
+
+#[test]
+fn distinct_reads_one_document_for_each_value() {
+    let mut store = Store::new(&[IndexSpec::of([SortField::ascending("kind"), SortField::descending("group")])]);
+    (0..300).for_each(|n| store.insert(&n.to_string(), &json!({"kind": n % 3, "group": n % 10})));
+    let distinct = |field: &str, filter: &str| {
+        let (report, examined) = mpsc::channel();
+        let view = View::new(9, Box::new(ReportingSource(store.0.view(9), report)));
+        (read::distinct_values(&view, &shop(), COLLECTION, field, filter).unwrap().len(), examined.try_recv().unwrap())
+    };
+    assert_eq!(distinct("kind", "{}"), (3, 3));
+    assert_eq!(distinct("group", r#"{"kind": 1, "group": {"$gt": 5}}"#), (4, 4));
+    assert_eq!(distinct("group", "{}"), (10, 300));
 }
 
 /// Records the keyspace of each read.

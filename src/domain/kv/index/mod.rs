@@ -190,7 +190,15 @@ pub(super) fn for_search(view: &View, namespace: &Namespace) -> Result<SearchInd
             None => {
                 let name = index.name.clone();
                 let by = index.by();
-                ready.push(SearchIndex { name, scope: index.scope, by, multikey: false, has_marks: None });
+                ready.push(SearchIndex {
+                    name,
+                    scope: index.scope,
+                    by,
+                    multikey: false,
+                    has_marks: None,
+                    is_unique: false,
+                    has_sort_order: true,
+                });
             }
             Some(_) => building.push(index.name.clone()),
         }

@@ -7,7 +7,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::{borrow::Cow, cell::Cell, fmt};
+use std::{borrow::Cow, fmt};
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -38,20 +38,18 @@ use crate::{
     list::fingerprint,
     query::{
         Document, Field,
-        filter::{Check, Matcher, Test},
-        order::{self, By, IndexedValue},
+        filter::{Check, Test},
+        order::{self, By},
         value::Value,
     },
-    search::{self, Executor, IndexedFields, Paging, SearchIndex, Searchable, Span, plan},
+    search::{Executor, IndexedFields, Paging, ResultPage, Scan, SearchIndex, Searchable, Span, Wanted},
 };
 
 /// A request for a page of a query.
 #[derive(Debug)]
 pub struct Search {
     namespace: String,
-    matcher: Matcher,
-    /// A filter in MongoDB's notation that must match, too.
-    notation: ValueFilter,
+    filter: ValueFilter,
     sort: Vec<By>,
     paging: Paging,
     /// See [`Searchable::cache_name`].
@@ -67,22 +65,21 @@ pub struct Search {
 pub fn search(namespace: &str, query: &Query, filter_json: &str) -> Result<Search> {
     let Query { filter, sort, limit, offset, cursor, attributes } = query;
     let namespace = check_name(namespace)?.to_owned();
-    let (matcher, filter_text) = compile_filter(filter)?;
-    let notation = ValueFilter::parse(filter_json)?;
+    let (filter, filter_text) = compile_filter(filter, filter_json)?;
     let fields: Vec<(&str, bool)> = sort.iter().map(|by| (by.field.as_str(), by.descending)).collect();
     let cache_name = (!cursor.is_empty()).then(|| format!("{fields:?} {filter_text} {filter_json}"));
     let fingerprint = fingerprint(keyspace::VALUES, &(&namespace, "query", filter_text + filter_json, fields));
     let sort = parse_sort(sort)?;
     let paging = Paging::new(*limit, *offset, cursor, fingerprint, !sort.is_empty())?;
-    Ok(Search { namespace, matcher, notation, sort, paging, cache_name, attributes: *attributes })
+    Ok(Search { namespace, filter, sort, paging, cache_name, attributes: *attributes })
 }
 
-/// Checks a filter. Also returns its text.
-fn compile_filter(filter: &Filter) -> Result<(Matcher, String)> {
-    let matcher = Matcher::compile(filter)?;
+/// Checks a filter. Also returns the text of its condition tree.
+fn compile_filter(filter: &Filter, filter_json: &str) -> Result<(ValueFilter, String)> {
+    let compiled = ValueFilter::new(filter, filter_json)?;
     let text = filter.to_json();
     check::check_length("filter", text.len(), limits::FILTER_BYTES)?;
-    Ok((matcher, text))
+    Ok((compiled, text))
 }
 
 fn parse_sort(sort: &[SortField]) -> Result<Vec<By>> {
@@ -110,29 +107,35 @@ impl Search {
         self.paging.revision()
     }
 
-    fn matches(&self, document: &Document<'_>) -> bool {
-        self.matcher.matches(document) && self.notation.matches(document)
-    }
-
     /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not issue; `Refused` if sorting would
     /// take too much memory.
     pub fn read(&self, view: &View) -> Result<Found> {
-        let namespace = Namespace::find(view, &self.namespace)?;
-        let Some(namespace) = namespace else { return Ok(empty_page(Explanation::default())) };
+        let Some(namespace) = Namespace::find(view, &self.namespace)? else {
+            return Ok(Found { entries: vec![], next_cursor: String::new(), explanation: Explanation::default() });
+        };
         self.paging.check(view)?;
-        let index::SearchIndexes { ready: indexes, building } = index::for_search(view, &namespace)?;
-        let conjuncts = conjuncts(view, self, &indexes)?;
-        let conjuncts: Vec<&Test> = conjuncts.iter().map(AsRef::as_ref).collect();
-        let (plan, keys_examined) = plan(view, &indexes, &conjuncts, Some(&self.sort))?;
-        let explanation = Explanation { access: plan.access(), keys_examined, building, ..Explanation::default() };
-        if self.paging.has_zero_limit() {
-            return Ok(empty_page(explanation));
-        }
-        let values = Values::new(self, &namespace);
-        let mut executor = Executor::new(&values, view, &self.paging, explanation);
-        executor.fill(&plan)?;
-        let search::ResultPage { items: entries, next_cursor, explanation } = executor.into_page();
+        let wanted = if self.sort.is_empty() { Wanted::KeyOrder } else { Wanted::Sorted(Some(&self.sort)) };
+        let ResultPage { items: entries, next_cursor, explanation } =
+            self.execute(view, &namespace, wanted, |executor, scan| executor.fill(scan))?;
         Ok(Found { entries, next_cursor, explanation })
+    }
+
+    /// Plans the search, and has `run` execute it.
+    fn execute(
+        &self,
+        view: &View,
+        namespace: &Namespace,
+        wanted: Wanted<'_>,
+        run: impl FnOnce(&mut Executor<'_, Values<'_>>, &Scan<'_>) -> Result<()>,
+    ) -> Result<ResultPage<Entry>> {
+        let index::SearchIndexes { ready, building } = index::for_search(view, namespace)?;
+        let conditions = self.filter.index_conditions()?.weaken(&|test| allow_for_lists(view, &ready, test))?;
+        let values = Values::new(self, namespace);
+        let mut executor =
+            Executor::new(&values, view, &self.paging, Explanation { building, ..Explanation::default() });
+        let scan = executor.plan(&ready, &conditions, wanted)?;
+        run(&mut executor, &scan)?;
+        Ok(executor.into_page())
     }
 }
 
@@ -140,73 +143,41 @@ impl Search {
 ///
 /// `filter_json` is as for [`search`].
 pub fn count(view: &View, namespace: &str, filter: &Filter, filter_json: &str) -> Result<u64> {
-    let (matcher, _) = compile_filter(filter)?;
-    let notation = ValueFilter::parse(filter_json)?;
     let search = Search {
         namespace: String::new(),
-        matcher,
-        notation,
+        filter: compile_filter(filter, filter_json)?.0,
         sort: vec![],
         paging: Paging::all(),
         cache_name: None,
         attributes: false,
     };
     let Some(namespace) = Namespace::find(view, namespace)? else { return Ok(0) };
-    let indexes = index::for_search(view, &namespace)?.ready;
-    let values = Values::new(&search, &namespace);
-    let conjuncts = conjuncts(view, &search, &indexes)?;
-    let conjuncts: Vec<&Test> = conjuncts.iter().map(AsRef::as_ref).collect();
-    if let Some(count) = search::count(&values, view, &indexes, &conjuncts, |_| ())? {
-        return Ok(count);
-    }
-    let (plan, _) = plan(view, &indexes, &conjuncts, Some(&[]))?;
-    Executor::new(&values, view, &search.paging, Explanation::default()).count(&plan)
+    let counted = search.execute(view, &namespace, Wanted::Count, |executor, scan| executor.count(scan).map(drop))?;
+    Ok(counted.explanation.returned)
 }
 
-/// The conditions that an index can use to narrow a search. An index stores all lists under one key, and does not index
-/// their elements. So a condition with MongoDB's semantics, which also matches list elements, is usable only if the
-/// field holds no lists, or if the index key for lists is scanned as well.
-fn conjuncts<'m>(view: &View, search: &'m Search, indexes: &[SearchIndex]) -> Result<Vec<Cow<'m, Test>>> {
-    let Search { matcher, notation, .. } = search;
+/// An index stores all lists under one key, and does not index their elements. So it can serve a test that list elements meet, too,
+/// only if the field holds no lists, or if the index key for lists is scanned as well.
+fn allow_for_lists(view: &View, indexes: &[SearchIndex], test: Test) -> Result<Option<Test>> {
     const ANY_LIST: Value<'static> = Value::List(Cow::Borrowed("[]"));
-    let mut conjuncts: Vec<_> = matcher.conjuncts().into_iter().map(Cow::Borrowed).collect();
-    let without_lists = matcher.conjuncts_without_lists().into_iter().map(Cow::Borrowed);
-    for test in without_lists.chain(notation.conjuncts_without_lists().into_iter().map(Cow::Owned)) {
-        let path = match &test.field {
-            Field::Value(path) => path,
-            Field::Attributes(_) => continue,
-            Field::Key => {
-                conjuncts.push(test);
-                continue;
-            }
-        };
-        let is_nested = path.len() > 1;
-        let may_have = |value: Option<&Value<'_>>| {
-            let found =
-                indexes.iter().find_map(|index| Some((index, index.by.first().filter(|by| by.field == test.field)?)));
-            let Some((index, by)) = found else { return Ok(true) };
-            Span::beginning(&order::component(value, by.descending, None).0).has_entries(view, index)
-        };
-        // An index treats a path through a list as missing, unless the path selects an element by its position.
-        if is_nested && (path.iter().any(|segment| segment.element().is_some()) || may_have(None)?) {
-            continue;
-        }
-        let values = match &test.check {
-            _ if !may_have(Some(&ANY_LIST))? => {
-                conjuncts.push(test);
-                continue;
-            }
-            Check::Equal(value) => vec![value.clone(), ANY_LIST],
-            Check::In(values) => [values.as_slice(), &[ANY_LIST]].concat(),
-            _ => continue,
-        };
-        conjuncts.push(Cow::Owned(Test { field: test.field.clone(), check: Check::In(values) }));
+    let Test { field: Field::Value(path), expands_lists: true, .. } = &test else { return Ok(Some(test)) };
+    let may_have = |value: Option<&Value<'_>>| {
+        let found =
+            indexes.iter().find_map(|index| Some((index, index.by.first().filter(|by| by.field == test.field)?)));
+        let Some((index, by)) = found else { return Ok(true) };
+        Span::beginning(&order::component(value, by.descending, None).0).has_entries(view, index)
+    };
+    // An index treats a path through a list as missing, unless the path selects an element by its position.
+    if path.len() > 1 && (path.iter().any(|segment| segment.element().is_some()) || may_have(None)?) {
+        return Ok(None);
     }
-    Ok(conjuncts)
-}
-
-fn empty_page(explanation: Explanation) -> Found {
-    Found { entries: vec![], next_cursor: String::new(), explanation }
+    let values = match &test.check {
+        _ if !may_have(Some(&ANY_LIST))? => return Ok(Some(test)),
+        Check::Equal(value) => vec![value.clone(), ANY_LIST],
+        Check::In(values) => [values.as_slice(), &[ANY_LIST]].concat(),
+        _ => return Ok(None),
+    };
+    Ok(Some(Test { check: Check::In(values), ..test }))
 }
 
 /// The layout of a stored value, which lets filters find its data without copying it. It has the same encoding as
@@ -264,8 +235,7 @@ struct Values<'s> {
 impl<'s> Values<'s> {
     fn new(search: &'s Search, namespace: &'s Namespace) -> Self {
         let by_attributes = search.sort.iter().any(|by| matches!(by.field, Field::Attributes(_)));
-        let filters_by_attributes = search.matcher.asks_for_attributes() || search.notation.asks_for_attributes();
-        Self { search, namespace, attributes: by_attributes || filters_by_attributes }
+        Self { search, namespace, attributes: by_attributes || search.filter.asks_for_attributes() }
     }
 
     /// Calls `visit` with the value as the `Document` that filters evaluate.
@@ -306,39 +276,24 @@ impl Searchable for Values<'_> {
     }
 
     fn filter_cost(&self) -> usize {
-        self.search.matcher.cost() + self.search.notation.cost()
+        self.search.filter.cost()
     }
 
     fn fields_for_filter<'i>(&'i self, _: &View, index: &'i SearchIndex) -> Option<Vec<&'i Field>> {
-        let fields = self.search.matcher.fields();
-        let is_covered = |field: &&Field| **field == Field::Key || index.by.iter().any(|by| by.field == **field);
-        (self.search.notation.is_empty() && fields.iter().all(is_covered)).then_some(fields)
+        self.search.filter.fields_in(index)
     }
 
     fn matches_fields(&self, fields: &IndexedFields<'_>) -> Option<bool> {
-        let is_decided = Cell::new(true);
-        let undecided = |_: &Test| {
-            is_decided.set(false);
-            false
-        };
-        let is_true =
-            |test @ Test { field, check }: &Test| match (field, fields.iter().find(|(indexed, _)| *indexed == field)) {
-                (Field::Key, _) => check.holds(&Value::Text(Cow::Borrowed(fields.key))),
-                (_, Some((_, IndexedValue::Whole(value)))) => check.holds(value),
-                (_, Some((_, IndexedValue::Missing))) => false,
-                (_, Some((_, IndexedValue::InPart)) | None) => undecided(test),
-            };
-        let matches = self.search.matcher.holds_with(&is_true, &undecided);
-        is_decided.get().then_some(matches)
+        self.search.filter.matches_fields(fields)
     }
 
     fn matches(&self, view: &View, key: &Key, record: &Record) -> Result<bool> {
-        self.with_document(view, key, record, |document| self.search.matches(document))
+        self.with_document(view, key, record, |document| self.search.filter.matches(document))
     }
 
     fn sort_key_if_match(&self, view: &View, key: &Key, record: &Record) -> Result<Option<Vec<u8>>> {
         self.with_document(view, key, record, |document| {
-            self.search.matches(document).then(|| order::key(document, &self.search.sort, None).0)
+            self.search.filter.matches(document).then(|| order::key(document, &self.search.sort, None).0)
         })
     }
 

@@ -112,7 +112,7 @@ impl Counters {
             Access::Index { name, .. } => name.as_str(),
             Access::Scan | Access::Keys => "",
         };
-        if !index.is_empty() {
+        for index in index.split(Access::UNION_SEPARATOR).filter(|name| !name.is_empty()) {
             let used = (shape.collection.clone(), index.to_owned());
             if self.indexes.len() < MAX_INDEXES || self.indexes.contains_key(&used) {
                 *self.indexes.entry(used).or_default() += 1;

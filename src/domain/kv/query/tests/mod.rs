@@ -322,8 +322,9 @@ fn the_best_index_is_chosen() {
     assert_eq!((found.access, found.returned), (by("s", 1, 1, false), 10));
     let found = explained(&kv, "[]", &["-s"], 4);
     assert_eq!((found.access, found.sorted, found.values_examined), (by("s", 0, 1, true), false, 5));
-    let found = explained(&kv, r#"{"or":[{"field":"n","operator":"eq","value":5}]}"#, &[], 10);
-    assert_eq!((found.access, found.values_examined), (Access::Scan, 300));
+    let either = r#"{"or":[{"field":"n","operator":"eq","value":5},{"field":"s","operator":"eq","value":"t007"}]}"#;
+    let found = explained(&kv, either, &[], 10);
+    assert_eq!((found.access, found.values_examined), (by("n | s", 1, 2, false), 2));
 }
 
 #[test]

@@ -64,7 +64,7 @@ fn a_count_by_an_index_reads_no_values_however_many_match() {
     kv.set("list", Value::Json("{\"m\":1,\"n\":[7]}".into()));
     kv.create_index("m,-n", vec![SortField::ascending("m"), SortField::descending("n")]);
     kv.build();
-    let count = limits::INDEX_PICKED + 2_000;
+    let count = 3 * limits::INDEX_PROBE;
     set_all(&mut kv, (0..count).map(|n| (format!("k{n:05}"), format!("{{\"m\":{},\"n\":{n}}}", n % 2))));
     kv.set("long", Value::Json(format!("{{\"m\":1,\"n\":\"{}\"}}", "x".repeat(order::INDEXED_LENGTH))));
     for (filter, expected, read) in [

@@ -27,6 +27,7 @@ use xxhash_rust::xxh3::xxh3_64;
 const READ_BATCH: usize = 32;
 /// The first batch is smaller, since the size of the items is not known yet.
 const FIRST_BATCH: usize = 8;
+const CURSOR_RULE: &str = "must be the next_cursor of the previous page, unchanged";
 
 /// The page size for a requested `limit`; 0 selects the default. Errors: `InvalidArgument`.
 pub fn page_limit(limit: u32) -> Result<usize> {
@@ -194,7 +195,7 @@ impl Cursor {
         if text.is_empty() {
             return Ok(None);
         }
-        let malformed = || Error::invalid("cursor", text, "must be the next_cursor of the previous page, unchanged");
+        let malformed = || Error::invalid("cursor", text, CURSOR_RULE);
         if text.len() > limits::CURSOR_BYTES {
             return Err(malformed());
         }
@@ -205,6 +206,11 @@ impl Cursor {
         }
         Ok(Some(cursor))
     }
+}
+
+/// The error for a cursor whose position this store did not issue.
+pub(super) fn malformed_cursor() -> Error {
+    Error::invalid("cursor", "", CURSOR_RULE)
 }
 
 #[cfg(test)]

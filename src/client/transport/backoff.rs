@@ -9,10 +9,17 @@ use std::{
     time::Duration,
 };
 
-use meshstore_api::{model::trace::TraceParent, telemetry};
+use meshstore_api::{Error, error::Cause, model::trace::TraceParent, telemetry};
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// When a call that the client itself has refused should be retried, in milliseconds.
+const RETRY_AFTER_MS: u64 = 100;
+
+/// The error for a call that is not sent, because the client has too many others.
+pub(super) fn overloaded(reason: String) -> Error {
+    Error::ResourceExhausted { cause: Cause::Overloaded, reason, retry_after_ms: RETRY_AFTER_MS }
+}
 
 /// A pseudo-random generator, for jitter and for the ids of traces and requests.
 #[derive(Debug)]

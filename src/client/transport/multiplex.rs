@@ -25,8 +25,6 @@ use std::{
 
 use bytes::Bytes;
 use meshstore_api::{
-    Error,
-    error::Cause,
     limits,
     model::presence::is_urgent_call,
     proto::v1::{
@@ -45,6 +43,7 @@ use tonic::{
 };
 
 use super::{
+    backoff::overloaded,
     codec::BytesCodec,
     endpoints::lock,
     frame_counter::{CountedChannel, FrameCounter},
@@ -52,8 +51,6 @@ use super::{
 
 /// No further call is added to a message that has this many bytes of requests.
 const BATCH_BYTES: usize = 64 << 10;
-/// When a call that was refused in the queue should be retried, in milliseconds.
-const RETRY_AFTER_MS: u64 = 100;
 /// How long ordinary calls are made to an address that lacks the service, before it is tried again.
 const FALLBACK_PERIOD: Duration = Duration::from_secs(60);
 /// A call falls back to an ordinary gRPC call after this many streams broke before it was sent.
@@ -280,8 +277,7 @@ impl State {
             && self.batch_len() < self.queue.len()
             && let Some(late) = self.queue.pop_front()
         {
-            let reason = "this client makes calls faster than the node reads them".into();
-            let refusal = Error::ResourceExhausted { cause: Cause::Overloaded, reason, retry_after_ms: RETRY_AFTER_MS };
+            let refusal = overloaded("this client makes calls faster than the node reads them".into());
             self.complete(late.call.number, Outcome::Failed(refusal.into()));
         }
     }
@@ -453,6 +449,8 @@ impl Stream for Outgoing {
 
 #[cfg(test)]
 mod tests {
+    use meshstore_api::{Error, error::Cause};
+
     use super::*;
 
     fn call(calls: &Arc<Calls>) -> PendingCall {

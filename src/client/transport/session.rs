@@ -17,7 +17,6 @@ use std::{
 
 use meshstore_api::{
     Error, Result,
-    error::Cause,
     model::{millis, session::Attempt},
     proto::v1,
 };
@@ -28,6 +27,7 @@ use tokio::{
 };
 
 use super::{
+    backoff::overloaded,
     call::Call,
     endpoints::{Preference, lock},
 };
@@ -36,8 +36,6 @@ use crate::{Client, Shared};
 /// The maximum distance between the lowest pending sequence and the next. It must stay below the 1,024 outcomes that the
 /// store keeps.
 const WINDOW: u64 = 1_000;
-/// When a caller that got no sequence should retry, in milliseconds.
-const RETRY_AFTER_MS: u64 = 100;
 
 /// The session of a client. It is opened by the first write.
 pub(crate) struct Session {
@@ -118,8 +116,7 @@ impl Session {
 }
 
 fn window_full() -> Error {
-    let reason = format!("this client writes faster than the store commits: {WINDOW} earlier writes are still pending");
-    Error::ResourceExhausted { cause: Cause::Overloaded, reason, retry_after_ms: RETRY_AFTER_MS }
+    overloaded(format!("this client writes faster than the store commits: {WINDOW} earlier writes are still pending"))
 }
 
 impl OpenSession {

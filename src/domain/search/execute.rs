@@ -12,12 +12,11 @@ use meshstore_core::{View, view::IndexEntry};
 use super::{
     Paging, ResultPage, SearchIndex, Searchable,
     entry_filter::EntryFilter,
-    malformed_cursor,
     plan::Scan,
     probe::{RECORD_WORK, Rivals},
     ranges::Span,
 };
-use crate::list::successor;
+use crate::list::{malformed_cursor, successor};
 
 /// How many records are read at once. This limits the memory used on top of the page.
 pub(super) const READ_BATCH: usize = 32;

@@ -9,6 +9,7 @@ use meshstore_core::view::IndexEntry;
 
 use super::{
     Executor, Searchable,
+    entry_filter::EntryFilter,
     execute::LastRecord,
     plan::Scan,
     ranges::{ENTRY_BATCH, IndexPath, Span, position_of},
@@ -187,13 +188,7 @@ impl<S: Searchable> Executor<'_, S> {
             batch_size = (batch_size * 2).min(ENTRY_BATCH);
             for entry in &page {
                 self.explanation.keys_examined += 1;
-                if self.examine_entry(filter.as_mut(), entry)? == Some(false) {
-                    continue;
-                }
-                let record = self.record(&entry.record_key)?;
-                if !self.examine(&entry.record_key, &record)? {
-                    continue;
-                }
+                let Some(record) = self.matching_record(filter.as_mut(), entry)? else { continue };
                 self.explanation.returned += 1;
                 if visit(&entry.record_key, &record)?
                     && let Some(end) = end_of_group(&entry.entry_key, by)
@@ -205,6 +200,25 @@ impl<S: Searchable> Executor<'_, S> {
             }
         }
         Ok(())
+    }
+
+    /// The record of an entry, if it matches. The filter is evaluated on the entry if that is enough to decide.
+    fn matching_record(
+        &mut self,
+        filter: Option<&mut EntryFilter<'_, S>>,
+        entry: &IndexEntry,
+    ) -> Result<Option<Record>> {
+        match self.examine_entry(filter, entry)? {
+            Some(false) => Ok(None),
+            Some(true) => {
+                self.explanation.values_examined += 1;
+                self.record(&entry.record_key).map(Some)
+            }
+            None => {
+                let record = self.record(&entry.record_key)?;
+                Ok(self.examine(&entry.record_key, &record)?.then_some(record))
+            }
+        }
     }
 }
 

@@ -11,7 +11,7 @@
 //!   of an index. Its cursor then names the index, and the next pages are those of a search that is sorted by the index's fields.
 //! * **Pages** are all read at the revision of the first one. A cursor identifies the last record that was returned,
 //!   and the order, but not the plan. That record's position, in an index or among sorted records, is looked up at that
-//!   revision. So cursors work on all nodes and releases. Only inside a transaction can that record change between
+//!   revision. So a cursor works on any node. Only inside a transaction can that record change between
 //!   pages. An unsorted query then continues after its key; a sorted query must be restarted if the record's sort
 //!   fields were changed.
 //! * **Memory**: a sort keeps only keys and sort fields ([`sort`]). If these exceed [`limits::SORT_BYTES`] for the
@@ -50,7 +50,7 @@ pub(super) use self::{
     ranges::{ENTRY_BATCH, Span},
 };
 use super::{
-    list::{Cursor, page_limit},
+    list::{Cursor, malformed_cursor, page_limit},
     query::{Field, order::By},
 };
 
@@ -64,6 +64,11 @@ pub(super) const FIRST_ENTRY: &[u8] = &[keyspace::INDEX_MARK + 1];
 
 /// Memory for a key that a search keeps, beyond its bytes.
 const KEY_OVERHEAD_BYTES: usize = 64;
+
+/// The memory of keys that a search keeps.
+fn memory_bytes(keys: &[Bytes]) -> usize {
+    keys.iter().map(|key| key.len() + KEY_OVERHEAD_BYTES).sum()
+}
 
 /// Whether an index has marks.
 pub(super) fn has_marks(view: &View, index: u32) -> Result<bool> {
@@ -234,11 +239,6 @@ impl Paging {
     pub(super) fn check(&self, view: &View) -> Result<()> {
         self.after.as_ref().map_or(Ok(()), |cursor| cursor.check_revision(view))
     }
-}
-
-/// The error for a cursor that this store did not issue.
-pub(super) fn malformed_cursor() -> Error {
-    Error::invalid("cursor", "", "must be the next_cursor of the previous page, unchanged")
 }
 
 /// The result of a search.

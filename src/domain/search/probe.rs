@@ -15,6 +15,7 @@ use meshstore_core::{View, cache::ScopeCache, constants::UNCHANGED_KEYS, view::S
 use super::{
     Executor, KEY_OVERHEAD_BYTES, SearchIndex, Searchable,
     execute::READ_BATCH,
+    memory_bytes,
     plan::{Candidates, Scan},
     ranges::{ENTRY_BATCH, IndexPath, Span},
 };
@@ -267,7 +268,7 @@ impl<'r, S: Searchable> Executor<'r, S> {
         let winner = Arc::new(self.rivals.winner.take()?);
         self.explanation.access = winner.access.clone();
         if let Some((cache, name)) = self.winner_cache() {
-            cache.put(name, Arc::clone(&winner), winner.keys.iter().map(|key| key.len() + KEY_OVERHEAD_BYTES).sum());
+            cache.put(name, Arc::clone(&winner), memory_bytes(&winner.keys));
         }
         Some(Scan::Candidates(winner))
     }

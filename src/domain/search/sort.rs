@@ -13,6 +13,7 @@ use meshstore_core::view::Source;
 use super::{
     KEY_OVERHEAD_BYTES, Searchable,
     execute::{Executor, LastRecord},
+    memory_bytes,
     plan::Scan,
     probe::RECORD_WORK,
 };
@@ -36,7 +37,7 @@ impl<S: Searchable> Executor<'_, S> {
         }
         let top_k = TopK::reading_ahead(needed, cache.max_result_bytes());
         let sorted = Arc::new(self.sort(scan, Some(after), top_k)?);
-        cache.put(name, Arc::clone(&sorted), sorted.memory_bytes());
+        cache.put(name, Arc::clone(&sorted), memory_bytes(&sorted.keys));
         self.push_keys(&sorted.keys)
     }
 
@@ -144,10 +145,6 @@ impl SortedKeys {
     fn after(&self, key: &[u8], needed: usize) -> Option<&[Bytes]> {
         let position = self.keys.iter().position(|sorted| sorted == key)?;
         self.keys.get(position + 1..).filter(|rest| self.is_complete || rest.len() >= needed)
-    }
-
-    fn memory_bytes(&self) -> usize {
-        self.keys.iter().map(|key| key.len() + KEY_OVERHEAD_BYTES).sum()
     }
 }
 

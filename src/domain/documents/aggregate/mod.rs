@@ -29,7 +29,7 @@ mod unwind;
 
 use bytes::Bytes;
 use meshstore_api::{
-    Error, Result, limits,
+    Result, limits,
     model::{Key, Record, document::AggregatedPage, keyspace, query::Explanation},
 };
 use meshstore_core::View;
@@ -44,7 +44,7 @@ use super::{
     access::{Actor, row_level},
     read::{Documents, Order, open_readable, projection::Projection},
 };
-use crate::list::{Cursor, fingerprint};
+use crate::list::{Cursor, fingerprint, malformed_cursor};
 
 /// Bytes that are charged for a result on a page in addition to its text.
 const RESULT_OVERHEAD: usize = 8;
@@ -120,8 +120,7 @@ impl Aggregation {
     fn earlier_results(&self, view: &View) -> Result<u64> {
         let Some(cursor) = &self.after else { return Ok(0) };
         cursor.check_revision(view)?;
-        let malformed = |_| Error::invalid("cursor", "", "must be the next_cursor of the previous page, unchanged");
-        cursor.position.as_ref().try_into().map(u64::from_be_bytes).map_err(malformed)
+        cursor.position.as_ref().try_into().map(u64::from_be_bytes).map_err(|_| malformed_cursor())
     }
 }
 

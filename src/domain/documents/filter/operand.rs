@@ -35,7 +35,7 @@ pub(super) enum DateType {
 #[derive(Clone)]
 pub(super) struct AsWritten(pub(super) String);
 
-/// Prints only a placeholder, so that filters which differ only in spelling [imply](Matcher::implies) each other.
+/// Prints only a placeholder, so that filters which differ only in spelling [imply](super::Matcher::implies) each other.
 impl fmt::Debug for AsWritten {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("_")

@@ -39,7 +39,7 @@ use super::{
 };
 use crate::{
     check,
-    list::{fingerprint, successor},
+    list::{fingerprint, malformed_cursor, successor},
     query::{
         Field,
         filter::{Conditions, Test},
@@ -102,7 +102,7 @@ impl Order {
     /// The order of the index with this scope, which a cursor names. Errors: `InvalidArgument`.
     fn of_index(collection: &Collection, scope: u32) -> Result<Self> {
         let index = collection.indexes.iter().find(|index| index.scope() == scope);
-        Ok(Self { by: index.ok_or_else(search::malformed_cursor)?.fields().to_vec(), is_explicit: true })
+        Ok(Self { by: index.ok_or_else(malformed_cursor)?.fields().to_vec(), is_explicit: true })
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -276,11 +276,27 @@ impl<'s> Documents<'s> {
             true => Wanted::KeyOrder,
             false => Wanted::Sorted(sort.as_deref()),
         };
-        self.execute(view, paging, wanted, |executor, scan, _| executor.fill(scan)).map(|((), page)| page)
+        self.execute(view, paging, wanted, |executor, scan| executor.fill(scan)).map(|((), page)| page)
     }
 
     /// Plans a search without `$text`, has `run` execute it, and reports its statistics to the view.
     fn execute<T>(
+        &self,
+        view: &View,
+        paging: &Paging,
+        wanted: Wanted<'_>,
+        run: impl FnOnce(&mut Executor<'_, Self>, &Scan<'_>) -> Result<T>,
+    ) -> Result<(T, ResultPage<document::Document>)> {
+        self.with_plan(view, paging, wanted, |executor, scan, _| {
+            let result = run(executor, scan);
+            // Report the statistics even if the search failed, since they help to explain why.
+            view.searched(self.collection.name(), executor.explanation());
+            result
+        })
+    }
+
+    /// Plans a search without `$text`, and hands the plan to `run`.
+    fn with_plan<T>(
         &self,
         view: &View,
         paging: &Paging,
@@ -298,17 +314,14 @@ impl<'s> Documents<'s> {
             index::usable_indexes(view, self.collection, self.matcher, is_useful)?;
         let mut executor = Executor::new(self, view, paging, Explanation { building, ..Explanation::default() });
         let scan = executor.plan(&ready, &conditions, wanted)?;
-        let result = run(&mut executor, &scan, &conditions);
-        // Report the statistics even if the search failed, since they help to explain why.
-        view.searched(self.collection.name(), executor.explanation());
-        Ok((result?, executor.into_page()))
+        Ok((run(&mut executor, &scan, &conditions)?, executor.into_page()))
     }
 
     /// Calls `visit` with each document that matches, in id order, until it returns false.
     pub(super) fn visit(&self, view: &View, mut visit: impl FnMut(Key, Record) -> Result<bool>) -> Result<()> {
         self.matcher.check_dates(|path| self.collection.holds_dates(path))?;
         if self.visit_by_text(view, &mut visit)?.is_none() {
-            self.execute(view, &Paging::all(), Wanted::KeyOrder, |executor, scan, _| executor.visit(scan, visit))?;
+            self.execute(view, &Paging::all(), Wanted::KeyOrder, |executor, scan| executor.visit(scan, visit))?;
         }
         Ok(())
     }
@@ -319,7 +332,7 @@ impl<'s> Documents<'s> {
             return Ok(explanation);
         }
         let ((), page) =
-            self.execute(view, &Paging::all(), Wanted::KeyOrder, |executor, scan, _| executor.scan(scan, visit))?;
+            self.execute(view, &Paging::all(), Wanted::KeyOrder, |executor, scan| executor.scan(scan, visit))?;
         Ok(page.explanation)
     }
 
@@ -336,7 +349,7 @@ impl<'s> Documents<'s> {
             return self.visit(view, |key, record| visit(&key, &record).map(|_| true));
         };
         self.matcher.check_dates(|path| self.collection.holds_dates(path))?;
-        self.execute(view, &Paging::all(), Wanted::Distinct(&field), |executor, scan, _| {
+        self.execute(view, &Paging::all(), Wanted::Distinct(&field), |executor, scan| {
             executor.visit_distinct(scan, &field, &mut visit)
         })?;
         Ok(())
@@ -358,7 +371,7 @@ impl<'s> Documents<'s> {
         let paging = Paging::new(count.try_into().ok(), 0, "", 0, true)?;
         let ids = Documents { projection: &only_ids, ..*self };
         let (is_served, page) =
-            ids.execute(view, &paging, Wanted::Sorted(sort.as_deref()), |executor, scan, conditions| {
+            ids.with_plan(view, &paging, Wanted::Sorted(sort.as_deref()), |executor, scan, conditions| {
                 // Indexes order booleans and objects differently from MongoDB.
                 let differently_ordered = vec![Value::Bool(false), Value::Bool(true), Value::Object("{}".into())];
                 let tests: Vec<&Test> = conditions.tests.iter().collect();
@@ -372,6 +385,7 @@ impl<'s> Documents<'s> {
         if !is_served || ((page.items.len() as u64) < count && !page.next_cursor.is_empty()) {
             return Ok(None);
         }
+        view.searched(self.collection.name(), &page.explanation);
         for document in page.items {
             let key = self.collection.key(&document.id);
             let record = view.record(&key)?.ok_or_else(|| not_found(self.collection, &document.id))?;
@@ -403,8 +417,7 @@ impl<'s> Documents<'s> {
         if self.visit_by_text(view, &mut add)?.is_some() {
             return Ok(count);
         }
-        self.execute(view, &Paging::all(), Wanted::Count, |executor, scan, _| executor.count(scan))
-            .map(|(count, _)| count)
+        self.execute(view, &Paging::all(), Wanted::Count, |executor, scan| executor.count(scan)).map(|(count, _)| count)
     }
 }
 

@@ -7,6 +7,7 @@ use meshstore_api::{Result, error::Fault, limits, model::keyspace};
 use meshstore_core::{View, view::Source};
 
 use super::*;
+use crate::documents::aggregate::Aggregation;
 
 /// Reports how many documents each search has read.
 struct ReportingSource(View, mpsc::Sender<u64>);
@@ -70,6 +71,19 @@ fn distinct_reads_one_document_for_each_value() {
     assert_eq!(distinct("kind", "{}"), (3, 3));
     assert_eq!(distinct("group", r#"{"kind": 1, "group": {"$gt": 5}}"#), (4, 4));
     assert_eq!(distinct("group", "{}"), (10, 300));
+}
+
+#[test]
+fn a_pipeline_is_reported_as_one_search_whether_or_not_an_index_gives_its_order() {
+    let mut store = Store::new(&[IndexSpec::ascending("indexed")]);
+    (0..10).for_each(|n| store.insert(&n.to_string(), &json!({"indexed": n, "unindexed": n})));
+    for (field, examined) in [("indexed", 3), ("unindexed", 10)] {
+        let (report, reports) = mpsc::channel();
+        let view = View::new(9, Box::new(ReportingSource(store.0.view(9), report)));
+        let pipeline = json!([{"$sort": {field: 1}}, {"$limit": 2}]).to_string();
+        Aggregation::new(&shop(), COLLECTION, pipeline, "").unwrap().read(&view).unwrap();
+        assert_eq!(Vec::from_iter(reports.try_iter()), [examined], "{field}");
+    }
 }
 
 /// Records the keyspace of each read.

@@ -11,7 +11,7 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use meshstore_api::model::{Principal, pem::check_unencrypted};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PublicKeyData, SanType,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType,
 };
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use time::OffsetDateTime;
@@ -45,6 +45,11 @@ fn failed(error: &rcgen::Error) -> String {
     format!("the certificate cannot be created: {error}")
 }
 
+/// Not rcgen's default, P-384, which makes every handshake several times as expensive.
+fn new_key() -> Result<KeyPair, String> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| failed(&error))
+}
+
 impl Authority {
     /// Creates a CA that is valid from now on. `name` is only shown to people. Also returns its certificate and its key,
     /// which must be kept safe: it can grant access to everything.
@@ -52,7 +57,7 @@ impl Authority {
         let mut params = params(&format!("meshstore authority of {name}"), now_ms, CA_LIFETIME, u64::MAX)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().map_err(|error| failed(&error))?;
+        let key = new_key()?;
         let cert = params.self_signed(&key).map_err(|error| failed(&error))?;
         let issued = Issued { cert: cert.pem(), key: key.serialize_pem() };
         let until_ms = certified(cert.der()).until_ms;
@@ -154,7 +159,7 @@ impl Authority {
     }
 
     fn sign(&self, params: &CertificateParams) -> Result<Issued, String> {
-        let key = KeyPair::generate().map_err(|error| failed(&error))?;
+        let key = new_key()?;
         let cert = params.signed_by(&key, &self.issuer).map_err(|error| failed(&error))?;
         Ok(Issued { cert: cert.pem(), key: key.serialize_pem() })
     }
@@ -226,6 +231,15 @@ mod tests {
         assert_eq!(certified_of(&ada).name, "person/ada");
         assert_eq!(certified_of(&ada).until_ms, certified_of(&files).until_ms, "not longer than the authority");
         assert_eq!(certified_of(&files).name, "");
+    }
+
+    #[test]
+    fn keys_are_on_p256() {
+        let (ca, files) = Authority::found("test", NOW).unwrap();
+        let ada = ca.client(&Principal::Person("ada".into()), NOW, DAY).unwrap();
+        for issued in [files, ada] {
+            assert_eq!(KeyPair::from_pem(&issued.key).unwrap().algorithm(), &PKCS_ECDSA_P256_SHA256);
+        }
     }
 
     #[test]

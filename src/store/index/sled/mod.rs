@@ -4,9 +4,11 @@
 //!
 //! * Only plain `insert` and `remove`, never a batch or a transaction. Those take a process-wide lock, and concurrent reads fall
 //!   to a tenth of their speed.
-//! * On Linux its `flush` never calls fsync. So after it, every file of the directory is synced through our own descriptors. sled's
-//!   background thread does sync, but only logs a failure. The kernel reports a write error once to each descriptor that was open
-//!   at the time, so one descriptor is kept open here to learn of such errors, too.
+//! * On Linux its `flush` never calls fsync. So after it, every file of the directory is synced through our own descriptors. The
+//!   kernel reports a write error once to each descriptor that was open at the time, so one is kept open here, in case sled's own has
+//!   already been told.
+//! * Its background thread is off. After a burst of writes it can go on moving the same pages forever, at half a megabyte per second.
+//!   Writes clean up dead segments, too, so the file is as large under load without it. But it does not shrink while idle.
 //! * A write that finds no space breaks sled permanently, reads included. So before each write, sled's file is given as many blocks
 //!   as the write can need ([`PREALLOCATE_BYTES`]). If there are none, the write fails here and never reaches sled.
 //! * A leaf holds up to 17 values whatever their size, and is copied as a whole whenever one of them changes. A page over 128 KiB
@@ -57,8 +59,6 @@ const EXTERNAL_VALUE_BYTES: usize = 128;
 /// Disk blocks that sled's file must own beyond its end before a write: more than one write takes, including pages that sled
 /// moves.
 const PREALLOCATE_BYTES: u64 = ROOM_BYTES;
-/// How often sled's background thread moves live pages out of mostly dead segments. Without it the file only grows.
-const CLEAN_EVERY: Duration = Duration::from_millis(1_000);
 /// How many times to try to lock an index. After a close in the same process, sled's threads may hold the lock a little longer.
 const LOCK_TRIES: u32 = 200;
 /// Pause between two tries.
@@ -110,11 +110,8 @@ impl Sled {
         let data_file =
             fs::File::options().read(true).write(true).create(true).truncate(false).mode(PRIVATE_FILE).open(&path);
         let data_file = data_file.map_err(|error| Fault::io("opening", &path, &error))?;
-        let config = Config::new()
-            .path(directory)
-            .cache_capacity(cache_bytes)
-            .mode(Mode::HighThroughput)
-            .flush_every_ms(u64::try_from(CLEAN_EVERY.as_millis()).ok());
+        let config =
+            Config::new().path(directory).cache_capacity(cache_bytes).mode(Mode::HighThroughput).flush_every_ms(None);
         let mut attempts = 0;
         let db = loop {
             match config.open() {
@@ -162,7 +159,7 @@ impl Sled {
         }
     }
 
-    /// Syncs sled's data file. Reports earlier failed syncs by sled's own thread, too.
+    /// Syncs sled's data file. Reports earlier failures to write it back, too.
     fn sync_data_file(&self) -> Result<(), Fault> {
         self.data_file.sync_all().map_err(|error| sync_fault(&self.directory.join(DATA_FILE), &error))
     }
@@ -234,7 +231,7 @@ impl Sled {
         self.pairs.insert(key, scratch.as_slice()).map_err(|error| self.fault(error))
     }
 
-    /// Stores in sled how much of each value file is dead. This happens with each write that frees something: sled's thread
+    /// Stores in sled how much of each value file is dead. This happens with each write that frees something: sled
     /// persists removals on its own, and if the process is killed before the next sync, nothing else would know that this space
     /// can be reclaimed.
     fn save_dead_bytes(&self) -> Result<(), Fault> {
@@ -395,7 +392,7 @@ fn sync_files(directory: &Path) -> Result<(), Fault> {
 
 fn sync_path(path: &Path) -> Result<(), Fault> {
     match fs::File::open(path).and_then(|file| file.sync_all()) {
-        // sled's thread may replace its snapshot file at any time, having synced the new one.
+        // sled may replace its snapshot file at any time, having synced the new one.
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         synced => synced.map_err(|error| sync_fault(path, &error)),
     }

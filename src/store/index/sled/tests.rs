@@ -38,6 +38,22 @@ fn bytes_in(directory: &Path) -> u64 {
 }
 
 #[test]
+fn the_data_file_stays_bounded_under_repeated_overwrites() {
+    let directory = tempfile::tempdir().unwrap();
+    let sled = Sled::open(directory.path(), 1 << 20).unwrap();
+    let pair = |key: String| (Bytes::from(key), Some(Bytes::from_static(&[7; 100])));
+    for round in 0..100 {
+        // The keys that stay keep each segment in use, until sled moves them.
+        let staying = (0..32).map(|key| format!("staying/{round:03}/{key:02}"));
+        let overwritten = (0..1_000).map(|key| format!("overwritten/{key:03}"));
+        sled.write(&overwritten.chain(staying).map(pair).collect::<Vec<_>>()).unwrap();
+    }
+    sled.sync().unwrap();
+    let bytes = sled.data_file.metadata().unwrap().len();
+    assert!(bytes < 10 << 20, "{bytes} bytes");
+}
+
+#[test]
 fn value_files_stay_bounded_under_repeated_overwrites() {
     let directory = tempfile::tempdir().unwrap();
     let open = || Sled::open(directory.path(), 1 << 20).unwrap();
@@ -154,7 +170,7 @@ fn a_failed_sync_on_another_file_handle_is_reported() {
         // More data takes the same path: into the page cache, where it can never be written back.
         let file = fs::File::options().write(true).open(disk.join("index").join(DATA_FILE)).unwrap();
         std::os::unix::fs::FileExt::write_all_at(&file, &vec![7; 8 << 20], 16 << 20).unwrap();
-        // sled's thread gets the error, and only logs it.
+        // Another descriptor gets the error first.
         let other_sync_failed = file.sync_all().is_err();
         let sync_result = sled.sync_data_file();
         Box::new(sled).abandon();

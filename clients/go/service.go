@@ -111,7 +111,7 @@ type servicesByNode map[string]*pb.NodeServices
 
 // instances resolves a name by the rules of the Presence.ListServices RPC.
 func (s servicesByNode) instances(selector serviceSelector, graph *graph, byCost *Paths) []Instance {
-	var instances []Instance
+	var instances, degraded []Instance
 	for id, offered := range s {
 		node, presence := graph.items[id].GetNode(), graph.presenceOf(id)
 		if node == nil || node.Status == drained || presence == nil || presence.Token != offered.Token {
@@ -119,11 +119,20 @@ func (s servicesByNode) instances(selector serviceSelector, graph *graph, byCost
 		}
 		reached := byCost.reached[node.NodeName]
 		for _, service := range offered.Services {
-			if reached != nil && service.Ready && selector.matches(service) {
-				tags := append([]string(nil), service.Tags...)
-				instances = append(instances, Instance{Node: node.NodeName, Host: node.IpAddress, Port: uint16(service.Port), Tags: tags, Cost: reached.cost})
+			if reached == nil || !service.Ready || !selector.matches(service) {
+				continue
+			}
+			tags := append([]string(nil), service.Tags...)
+			instance := Instance{Node: node.NodeName, Host: node.IpAddress, Port: uint16(service.Port), Tags: tags, Cost: reached.cost}
+			if service.Problem == "" {
+				instances = append(instances, instance)
+			} else {
+				degraded = append(degraded, instance)
 			}
 		}
+	}
+	if len(instances) == 0 {
+		instances = degraded
 	}
 	sort.Slice(instances, func(i, j int) bool {
 		a, b := instances[i], instances[j]

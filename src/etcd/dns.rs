@@ -14,7 +14,7 @@ use std::{
 use meshstore_api::{
     Result, limits,
     model::{
-        service::Service,
+        service::{Service, prefer_healthy},
         topology::Node,
         transaction::{Compare, Operation},
     },
@@ -73,13 +73,20 @@ pub fn reconcile(view: &View, meshes: &Meshes, zone: Option<&str>) -> Result<Wri
 /// Each running engine, with those of its instances that get a key.
 fn published(mesh: &Mesh) -> Vec<(&Node, Vec<Service>)> {
     let has_address = |node: &Node| node.ip_address.parse::<IpAddr>().is_ok();
-    let mut engines: Vec<_> = mesh.advertised().collect();
-    let with_addresses = engines.iter().filter(|(node, _)| has_address(node)).flat_map(|(_, services)| services);
-    let mut taken: BTreeSet<String> = with_addresses.map(|service| service.name.clone()).collect();
-    for (_, services) in engines.iter_mut().filter(|(node, _)| !has_address(node)) {
-        services.retain(|service| taken.insert(service.name.clone()));
+    let mut engines = BTreeMap::new();
+    let mut instances = Vec::new();
+    for (node, services) in mesh.advertised() {
+        engines.insert(&node.id, (node, Vec::new()));
+        instances.extend(services.into_iter().map(|service| (node, service)));
     }
-    engines
+    prefer_healthy(&mut instances);
+    let with_addresses = instances.iter().filter(|(node, _)| has_address(node));
+    let mut taken: BTreeSet<String> = with_addresses.map(|(_, service)| service.name.clone()).collect();
+    instances.retain(|(node, service)| has_address(node) || taken.insert(service.name.clone()));
+    for (node, service) in instances {
+        engines.entry(&node.id).and_modify(|(_, services)| services.push(service));
+    }
+    engines.into_values().collect()
 }
 
 /// The keys and values for a node's instances. The first of a service is `NODE-ID.SERVICE.MESH.ZONE`, and further ones have `-PORT`

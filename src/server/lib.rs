@@ -316,7 +316,7 @@ pub fn start_leader_jobs(node: &Node, audited: Rules) {
     node.spawn_sweep("suspensions of removed nodes", mesh::mailbox::suspension::EndSuspensions::default());
     node.spawn_sweep("trimming of discards", mesh::mailbox::discarded::TrimDiscards);
     node.spawn_sweep("upkeep of meshes", Upkeep::of_meshes());
-    node.spawn_sweep("degraded instances", Degradation::new(services::ObservedConsumers::new(node.clone())));
+    node.spawn_sweep("degraded instances", Degradation::new(services::ObservedConsumers(node.clone())));
     let log_clock = node.clone();
     node.spawn_sweep("reuse of damped links", ReuseLinks(move || log_clock.log_time_ms()));
     node.spawn_sweep("building of indexes", kv::index::build::Build::default());

@@ -78,6 +78,16 @@ def test_only_usable_instances_have_records(mesh, resolver, programs):
     until_equal(lambda: resolver.dig("billing-eu.geant.mesh.internal"), [mesh.hosts["de1.de"]])
 
 
+def test_an_instance_whose_handlers_hang_has_no_record_while_another_is_healthy(mesh, resolver, programs):
+    start_billing(mesh, programs["rust"], ["de1.de", "fr1.fr"])
+    both = [mesh.hosts["de1.de"], mesh.hosts["fr1.fr"]]
+    until_equal(lambda: resolver.dig(NAME), both)
+    # One for each handler, until just before its timeout.
+    mesh.send("de1.de", "sleep:7900", "sleep:7901")
+    until_equal(lambda: resolver.dig(NAME), both[1:])
+    until_equal(lambda: resolver.dig(NAME), both)
+
+
 def test_each_instance_of_a_node_has_an_srv_record(mesh, resolver, programs):
     [de] = start_billing(mesh, programs["rust"], ["de1.de"])
     host = mesh.hosts["de1.de"]

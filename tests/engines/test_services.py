@@ -120,6 +120,8 @@ def test_the_next_instance_gets_what_a_failed_one_has_claimed(new_mesh, program,
 def test_an_instance_whose_handlers_hang_is_left_out_until_they_return(new_mesh, program):
     mesh = new_mesh("abcd", ROUTES)
     a, _, _, d = start_billing(mesh, program)
+    d.declare("add-instance billing 8443 v1 ready")
+    until_equal(lambda: a.resolve("v1.billing"), ["d"])
     until_equal(lambda: a.resolve("billing"), list("dcb"))
     # One for each handler, until just before its timeout.
     mesh.send("d", "sleep:7900", "sleep:7901")
@@ -127,6 +129,7 @@ def test_an_instance_whose_handlers_hang_is_left_out_until_they_return(new_mesh,
     d.wait_for("got sleep:7901")
     assert a.do("request @billing echo:paid 50000") == f"{mesh.address('c')} paid"
     until_equal(lambda: a.resolve("billing"), list("cb"))
+    assert a.resolve("v1.billing") == ["d"], "no healthy instance has its tag"
     until_equal(lambda: a.resolve("billing"), list("dcb"))
 
 

@@ -28,11 +28,11 @@ const (
 	// Never sent.
 	NodeHealth_UNSPECIFIED NodeHealth_State = 0
 	NodeHealth_PRESENT     NodeHealth_State = 1
-	// Its lease was revoked.
+	// Its lease was revoked, or it was renamed.
 	NodeHealth_LEFT NodeHealth_State = 2
 	// Its lease expired.
 	NodeHealth_FAILED NodeHealth_State = 3
-	// No process has joined under its current name.
+	// No process has joined as this node.
 	NodeHealth_NEVER_JOINED NodeHealth_State = 4
 )
 
@@ -589,7 +589,7 @@ type ServiceInfo struct {
 	Tags []string `protobuf:"bytes,3,rep,name=tags,proto3" json:"tags,omitempty"`
 	// A service that is not ready is shown to operators, but never resolved.
 	Ready bool `protobuf:"varint,4,opt,name=ready,proto3" json:"ready,omitempty"`
-	// Set by the store: why it considers the instance degraded. It then also clears `ready`, unless no healthy instance could take over.
+	// Set by the store: why it considers the instance degraded. If it has lost its grant, the store also clears `ready`.
 	Problem string `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`
 }
 
@@ -1217,7 +1217,7 @@ type ServiceHealth struct {
 	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
 	// The instances that are advertised.
 	Instances uint32 `protobuf:"varint,3,opt,name=instances,proto3" json:"instances,omitempty"`
-	// How many of them are ready, and not on drained nodes.
+	// How many of them are in use: ready, not on drained nodes, and without a `problem` unless all such have one.
 	Ready uint32 `protobuf:"varint,4,opt,name=ready,proto3" json:"ready,omitempty"`
 	// How many of them have a `problem`.
 	Degraded uint32 `protobuf:"varint,5,opt,name=degraded,proto3" json:"degraded,omitempty"`

@@ -59,7 +59,7 @@ type PresenceClient interface {
 	//
 	// To *resolve* a name from a node, take the ready services of that name on nodes that are not drained and that a path by COST
 	// reaches, which includes the node itself. Order them by that cost, then by the name of the node, and then by port. For `TAG.NAME`,
-	// where the name follows the last dot, take only those with the tag.
+	// where the name follows the last dot, take only those with the tag. Leave out those with a `problem`, unless all have one.
 	ListServices(ctx context.Context, in *ListServicesRequest, opts ...grpc.CallOption) (*ListServicesResponse, error)
 	// Computes the shortest paths from a node to the others of its mesh, at one revision. Clients that compute paths from the graph
 	// themselves get the same result by these rules. Names are compared by their UTF-8 bytes.
@@ -238,7 +238,7 @@ type PresenceServer interface {
 	//
 	// To *resolve* a name from a node, take the ready services of that name on nodes that are not drained and that a path by COST
 	// reaches, which includes the node itself. Order them by that cost, then by the name of the node, and then by port. For `TAG.NAME`,
-	// where the name follows the last dot, take only those with the tag.
+	// where the name follows the last dot, take only those with the tag. Leave out those with a `problem`, unless all have one.
 	ListServices(context.Context, *ListServicesRequest) (*ListServicesResponse, error)
 	// Computes the shortest paths from a node to the others of its mesh, at one revision. Clients that compute paths from the graph
 	// themselves get the same result by these rules. Names are compared by their UTF-8 bytes.

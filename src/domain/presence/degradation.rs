@@ -13,10 +13,7 @@ use meshstore_core::{
     sweep::{Step, Sweep, SweepContext},
 };
 
-use super::{
-    engine::{self, Problem, StoredEngine},
-    meshes::Meshes,
-};
+use super::engine::{self, Problem, StoredEngine};
 use crate::{
     Write,
     topology::{address, item},
@@ -30,8 +27,6 @@ const PAUSE_MS: u64 = 500;
 pub trait Consumers: Send {
     /// How long ago a consumer of a mailbox last asked this node for mail, if one has.
     fn silence(&self, mailbox: &str) -> Option<Duration>;
-    /// All meshes, as this node has lately read them.
-    fn meshes(&self) -> Result<Arc<Meshes>>;
     /// Whether all nodes can read the marks.
     fn is_upgraded(&self) -> bool;
 }
@@ -59,34 +54,19 @@ impl<C: Consumers> Degradation<C> {
 
     /// The write for the first engine whose problems have changed. A transaction may write only one engine's record.
     fn decide(&self, view: &View, wall_ms: u64) -> Result<Option<Write>> {
-        let advertisers = advertisers(view)?;
-        let mut problems = Vec::new();
-        for advertiser in advertisers.iter() {
-            problems.push(self.own_problems(view, advertiser, wall_ms)?);
-        }
-        for (advertiser, own) in advertisers.iter().zip(&problems) {
+        for advertiser in advertisers(view)?.iter() {
             let Advertiser { node_id, engine, revision } = advertiser;
-            let mut next = own.clone();
-            for (name, problem) in next.iter_mut().filter(|(_, problem)| **problem == Problem::Stalled) {
-                let others = advertisers
-                    .iter()
-                    .zip(&problems)
-                    .filter(|(other, problems)| other.engine.mesh_id == engine.mesh_id && !problems.contains_key(name));
-                if is_replaceable(&*self.consumers.meshes()?, advertiser, name, others.map(|(other, _)| other)) {
-                    *problem = Problem::Withheld;
-                }
-            }
-            if next != engine.problems {
+            let problems = self.problems(view, advertiser, wall_ms)?;
+            if problems != engine.problems {
                 let guard = Compare::written_at(engine::SCOPE.key(node_id.as_bytes()), *revision);
-                let engine = StoredEngine { problems: next, ..engine.clone() };
+                let engine = StoredEngine { problems, ..engine.clone() };
                 return Ok(Some(Write::guarded(vec![guard], vec![engine.put(node_id)])));
             }
         }
         Ok(None)
     }
 
-    /// The problems of an engine's services, without regard to other instances.
-    fn own_problems(&self, view: &View, advertiser: &Advertiser, wall_ms: u64) -> Result<BTreeMap<String, Problem>> {
+    fn problems(&self, view: &View, advertiser: &Advertiser, wall_ms: u64) -> Result<BTreeMap<String, Problem>> {
         let engine = &advertiser.engine;
         let mut problems = engine.denials(view)?;
         if engine.has_handler && self.is_stalled(view, advertiser, wall_ms)? {
@@ -102,35 +82,11 @@ impl<C: Consumers> Degradation<C> {
         if self.consumers.silence(&address).is_some_and(|silence| silence < STALL) {
             return Ok(false);
         }
-        let was_stalled = engine.problems.values().any(|problem| *problem != Problem::Denied);
+        let was_stalled = engine.problems.values().any(|problem| *problem == Problem::Stalled);
         let joined_at_ms = super::find(view, node_id)?.map(|presence| presence.since_ms);
         let observed_since_ms = joined_at_ms.max(self.began_at_ms).unwrap_or(wall_ms);
         Ok(was_stalled || wall_ms >= observed_since_ms + millis(STALL))
     }
-}
-
-/// Whether all callers of an engine's service can reach healthy instances instead. Otherwise it stays in use: if all instances are
-/// overloaded, removing them would make that an outage.
-fn is_replaceable<'a>(
-    meshes: &Meshes,
-    Advertiser { node_id, engine, .. }: &Advertiser,
-    name: &str,
-    others: impl Iterator<Item = &'a Advertiser>,
-) -> bool {
-    let Some(mesh) = meshes.get(&engine.mesh_id) else { return false };
-    let own = engine.offered();
-    let mut uncovered: Vec<_> =
-        own.iter().filter(|service| service.name == name).flat_map(Service::selectors).collect();
-    for other in others.filter(|other| other.engine.has_handler) {
-        let offered = other.engine.offered();
-        if offered.iter().any(|service| service.name == name) && mesh.can_stand_in(&other.node_id, node_id) {
-            uncovered.retain(|selector| !offered.iter().any(|service| selector.matches(service)));
-        }
-        if uncovered.is_empty() {
-            return true;
-        }
-    }
-    false
 }
 
 /// The engines that have services. They are read again only after one of them has changed.

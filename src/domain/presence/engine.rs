@@ -59,10 +59,8 @@ pub(super) struct StoredEngine {
 /// Why an instance is degraded. Frozen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Problem {
-    /// It asks for no mail, but stays in use, since no healthy instance could take over.
+    /// It asks for no mail. It stays ready, for the callers that [have no healthy instance](service::prefer_healthy).
     Stalled,
-    /// It asks for no mail, and is out of use.
-    Withheld,
     /// Its grant is gone, so it is out of use.
     Denied,
 }
@@ -70,7 +68,7 @@ pub(super) enum Problem {
 impl Problem {
     fn describe(self, service: &str) -> String {
         match self {
-            Self::Stalled | Self::Withheld => format!("has taken no mail for {STALL:?}: its handlers are busy or hung"),
+            Self::Stalled => format!("has taken no mail for {STALL:?}: its handlers are busy or hung"),
             Self::Denied => format!("lacks the permission `{}`", service::rule(service)),
         }
     }
@@ -368,7 +366,7 @@ mod tests {
         assert_eq!(put.value.as_ref(), b"\x01m\x01\0\x01\x01s\x50\x01\x01t\x01");
 
         let holder = Holder::new(&"person/a".parse().unwrap(), &["r".to_owned()].into());
-        let problems = [("s".into(), Problem::Withheld)].into();
+        let problems = [("s".into(), Problem::Denied)].into();
         let detailed = StoredEngine { problems, advertiser: Some(holder), ..engine };
         let Operation::Put { put, .. } = detailed.put("n") else { panic!() };
         let expected = b"\xFF\x01m\x01\0\x01\x01s\x50\x01\x01t\x01\x01\x08person/a\x01\x01r\x01\x01s\x01";

@@ -7,7 +7,7 @@ use meshstore_api::{
     model::{
         health::{MeshHealth, NodeHealth, NodeState, ServiceHealth},
         presence::DRAINED,
-        service::Selector,
+        service::{Selector, prefer_healthy},
         topology::Node,
     },
 };
@@ -63,15 +63,15 @@ impl Observer {
 
     /// Why a node is absent, and since when.
     fn absence(&self, view: &View, node: &Node, address: &str) -> Result<(NodeState, u64)> {
-        let Some(last) = LastPresence::read(view, &node.id)?.filter(|last| last.was_as(node, address)) else {
+        let Some(last) = LastPresence::read(view, &node.id)? else {
             let created_at_ms = view.record(&item::key(&node.id))?.map_or(0, |record| record.created_at_ms);
             return Ok((NodeState::NeverJoined, created_at_ms));
         };
-        Ok(match last.end() {
-            Some(End::Left) => (NodeState::Left, last.updated_at_ms),
-            Some(End::Failed) => (NodeState::Failed, last.updated_at_ms),
-            // The presence has ended, and the leader is about to record the failure.
-            None => (NodeState::Failed, self.wall_ms),
+        // The leader takes a moment to record an end.
+        let since_ms = if last.end().is_some() { last.updated_at_ms } else { self.wall_ms };
+        Ok(match last.end().unwrap_or_else(|| last.unrecorded_end(node, address)) {
+            End::Left => (NodeState::Left, since_ms),
+            End::Failed => (NodeState::Failed, since_ms),
         })
     }
 }
@@ -89,21 +89,21 @@ fn services(view: &View, mesh_id: &str, nodes: &[NodeHealth]) -> Result<Vec<Serv
     let mut services = Vec::new();
     for address in &addresses {
         let Some((_, selector)) = Selector::of_mailbox(address) else { continue };
-        let mut health = ServiceHealth {
+        let named = by_name.get(selector.name).into_iter().flatten();
+        let mut instances: Vec<_> = named.copied().filter(|(_, service)| selector.matches(service)).collect();
+        let advertised = instances.len();
+        let degraded = instances.iter().filter(|(_, service)| !service.problem.is_empty()).count();
+        instances.retain(|(node, service)| service.ready && !node.drained);
+        prefer_healthy(&mut instances);
+        let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+        services.push(ServiceHealth {
             name: selector.to_string(),
             address: address.clone(),
-            instances: 0,
-            ready: 0,
-            degraded: 0,
+            instances: number(advertised),
+            ready: number(instances.len()),
+            degraded: number(degraded),
             backlog: Some(status::backlog(view, address)?),
-        };
-        let named = by_name.get(selector.name).into_iter().flatten();
-        for (node, service) in named.filter(|(_, service)| selector.matches(service)) {
-            health.instances += 1;
-            health.ready += u32::from(service.ready && !node.drained);
-            health.degraded += u32::from(!service.problem.is_empty());
-        }
-        services.push(health);
+        });
     }
     Ok(services)
 }

@@ -1,7 +1,7 @@
 //! The last presence of each node: which process had it, and how and when it ended.
 //!
 //! A join writes the record, and revoking the lease marks it as left. No code runs when a lease expires, so the
-//! leader's [upkeep](super::upkeep) marks the remaining ended presences as failed. Upkeep also deletes the records of
+//! leader's [upkeep](super::upkeep) records the remaining ends. Upkeep also deletes the records of
 //! removed nodes, since a cascading reference would enlarge the transaction that removes a mesh.
 
 use meshstore_api::{
@@ -86,6 +86,11 @@ impl LastPresence {
     /// Whether the node had its present name.
     pub(super) fn was_as(&self, node: &Node, address: &str) -> bool {
         self.stored.name_hash == name_hash(node, address)
+    }
+
+    /// How a presence has ended without a revocation: by a rename, or else by a failure.
+    pub(super) fn unrecorded_end(&self, node: &Node, address: &str) -> End {
+        if self.was_as(node, address) { End::Failed } else { End::Left }
     }
 
     /// A guard that the node still has this record, or still has none.

@@ -15,7 +15,7 @@ use meshstore_api::{
         ScopeId, kind,
         paths::{HopTable, RoutingTable},
         presence::{DRAINED, Graph},
-        service::{Selector, Service},
+        service::{Selector, Service, prefer_healthy},
         topology::{Item, ItemKind, Node},
         transaction::Compare,
     },
@@ -257,7 +257,7 @@ pub fn route(view: &View, request: &Route, now: Now, meshes: impl Fn() -> Result
 }
 
 impl Mesh {
-    /// Each running engine, with those of its services that can be resolved.
+    /// Each running engine, with its ready services unless its node is drained.
     pub fn advertised(&self) -> impl Iterator<Item = (&Node, Vec<Service>)> {
         self.running().map(|(node, engine)| {
             (node, engine.services().into_iter().filter(|service| service.ready && node.status != DRAINED).collect())
@@ -310,14 +310,6 @@ impl Mesh {
         routes
     }
 
-    /// Whether the node with the first id is not drained, and whoever reaches the second reaches it, too.
-    pub(super) fn can_stand_in(&self, node_id: &str, for_id: &str) -> bool {
-        let ends = self.graph.nodes.get(node_id).zip(self.graph.nodes.get(for_id));
-        ends.is_some_and(|(node, other)| {
-            node.status != DRAINED && self.hops().cost(&self.routes_from(&other.name), &node.name).is_some()
-        })
-    }
-
     /// The nodes with a handler for a service that a sender can reach.
     fn ranks(&self, sender: Option<&Node>, selector: Selector<'_>) -> Arc<Ranks> {
         let lock = || self.ranks.lock().unwrap_or_else(PoisonError::into_inner);
@@ -326,14 +318,19 @@ impl Mesh {
             return Arc::clone(ranks);
         }
         let routes = sender.map(|node| self.routes_from(&node.name));
-        let mut by_cost: BTreeMap<u64, Vec<&Node>> = BTreeMap::new();
+        let mut reachable = Vec::new();
         for (node, services) in self.advertised() {
             if self.forwards(&node.id)
-                && services.iter().any(|service| selector.matches(service))
+                && let Some(service) = services.into_iter().find(|service| selector.matches(service))
                 && let Some(cost) = routes.as_ref().map_or(Some(0), |routes| self.hops().cost(routes, &node.name))
             {
-                by_cost.entry(cost).or_default().push(node);
+                reachable.push(((cost, node), service));
             }
+        }
+        prefer_healthy(&mut reachable);
+        let mut by_cost: BTreeMap<u64, Vec<&Node>> = BTreeMap::new();
+        for ((cost, node), _) in reachable {
+            by_cost.entry(cost).or_default().push(node);
         }
         let ranked = by_cost.into_values().zip(0..);
         let ranks: Ranks =

@@ -24,14 +24,14 @@ use meshstore_core::{
 use super::{
     damping::{self, Flaps},
     engine, for_each_record,
-    last_presence::{self, End, LastPresence},
+    last_presence::{self, LastPresence},
     links,
     meshes::{self, Meshes},
 };
 use crate::{
     Write,
     mesh::mailbox::routing::{self, NextHop},
-    topology::{PRESENCES, item, owners, tombstone},
+    topology::{PRESENCES, address, item, owners, tombstone},
 };
 
 const PARKED: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_PARKED);
@@ -155,13 +155,13 @@ fn record_presences(view: &View, _: &Meshes) -> Result<Write> {
             return Ok(());
         }
         let last = LastPresence::decode(view, key, record)?;
-        if view.record(&item::key(&node_id))?.is_none() {
-            write.transaction.then.push(Operation::Delete { key: key.clone() });
-        } else if last.end().is_none() {
-            write.transaction.then.push(last.ended(End::Failed));
-        } else {
-            return Ok(());
-        }
+        write.transaction.then.push(match item::read(view, &node_id)? {
+            Some(Item::Node(_)) if last.end().is_some() => return Ok(()),
+            Some(Item::Node(node)) => {
+                last.ended(last.unrecorded_end(&node, &address::stored(view, &node_id)?.unwrap_or_default()))
+            }
+            _ => Operation::Delete { key: key.clone() },
+        });
         write.guards.push(LastPresence::guard(Some(&last), &node_id));
         Ok(())
     })?;

@@ -45,7 +45,7 @@ use tonic::Response;
 use super::{
     handlers::{self, RpcResult},
     lock::operations::wait_deadline_within,
-    mailbox::{self, routing::MeshCache},
+    mailbox,
     topology::find,
 };
 use crate::{
@@ -306,28 +306,15 @@ impl handlers::Presence for Presence {
 }
 
 /// What a leader sees of the engines that consume from it.
-pub(crate) struct ObservedConsumers {
-    node: Node,
-    meshes: MeshCache,
-}
-
-impl ObservedConsumers {
-    pub(crate) fn new(node: Node) -> Self {
-        Self { node, meshes: MeshCache::default() }
-    }
-}
+pub(crate) struct ObservedConsumers(pub(crate) Node);
 
 impl Consumers for ObservedConsumers {
     fn silence(&self, mailbox: &str) -> Option<Duration> {
-        self.node.watches().queues().silence(mailbox.as_bytes())
-    }
-
-    fn meshes(&self) -> Result<Arc<Meshes>> {
-        self.meshes.recent(&self.node)
+        self.0.watches().queues().silence(mailbox.as_bytes())
     }
 
     fn is_upgraded(&self) -> bool {
-        mailbox::now(&self.node).is_upgraded
+        mailbox::now(&self.0).is_upgraded
     }
 }
 

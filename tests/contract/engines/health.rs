@@ -3,7 +3,7 @@
 use meshstore::client::{
     Quota,
     presence::{DRAINED, Link},
-    topology::Status,
+    topology::{NodeChange, Status},
 };
 use meshstore_api::model::health::{Health, NodeState};
 use tokio::time::sleep;
@@ -39,6 +39,24 @@ fn health_follows_the_engines_and_explains_absent_nodes() {
         d.stop().await;
         assert_health(Health::Down).await;
         assert_eq!(lab.node("a").await.state, NodeState::Left);
+    });
+}
+
+#[test]
+fn a_node_whose_presence_a_rename_has_ended_has_left() {
+    with_mesh("a-b", async |lab| {
+        let a = lab.client.presence(MESH, "a").join().await.unwrap();
+        let joined_at_ms = lab.node("a").await.since_ms;
+        sleep(SECOND).await;
+        let rename = NodeChange { name: Some("z".into()), ..NodeChange::default() };
+        lab.client.topology().modify_node(a.mesh_id(), a.node_id(), rename).await.unwrap();
+        // Before and after the leader has recorded the end.
+        for _ in 0..2 {
+            let renamed = lab.node("z").await;
+            assert!(renamed.state == NodeState::Left && renamed.since_ms > joined_at_ms, "{renamed:?}");
+            assert_eq!(lab.health().await.health, Health::Down);
+            sleep(5 * SECOND).await;
+        }
     });
 }
 

@@ -277,7 +277,7 @@ fn an_instance_needs_its_grant_at_the_start_and_for_as_long_as_it_serves() {
 }
 
 #[test]
-fn a_stalled_instance_is_withheld_while_another_is_healthy_and_returns_by_itself() {
+fn a_stalled_instance_is_left_out_while_another_is_healthy_and_returns_by_itself() {
     with_mesh(LINE, async |lab| {
         let shop = lab.start("shop").await;
         let mut near = Gated::start(&lab.client, "near", Service::new("billing")).await;
@@ -300,6 +300,22 @@ fn a_stalled_instance_is_withheld_while_another_is_healthy_and_returns_by_itself
         until_resolved(&shop, &["near"]).await;
         far.engine.stop();
         until("no instance is degraded", async || (lab.health().await.services[0].degraded == 0).then_some(())).await;
+    });
+}
+
+#[test]
+fn a_stalled_instance_is_resolved_only_by_a_tag_that_no_healthy_one_has() {
+    with_mesh(LINE, async |lab| {
+        let [shop, far] = lab.start_all(["shop", "far"]).await;
+        let mut near = Gated::start(&lab.client, "near", Service::new("billing").tag("v1")).await;
+        advertise(&far, true).await;
+        until_resolved(&shop, &["near", "far"]).await;
+        shop.engine.send(Recipient::service("v1.billing"), "").await.unwrap();
+        drop(near.taken.recv().await.unwrap());
+        until_resolved(&shop, &["far"]).await;
+        assert_eq!(resolved(&shop, "v1.billing").await, ["near"]);
+        let billing = lab.health().await.services.into_iter().find(|service| service.name == "billing").unwrap();
+        assert_eq!((billing.instances, billing.ready, billing.degraded), (2, 1, 1));
     });
 }
 

@@ -46,11 +46,11 @@ impl Health {
 pub enum NodeState {
     /// It is present.
     Present,
-    /// Its lease was revoked.
+    /// Its lease was revoked, or it was renamed.
     Left,
     /// Its lease expired.
     Failed,
-    /// No process has joined under its address.
+    /// No process has joined as this node.
     NeverJoined,
     /// It is absent, and the reason was not recorded.
     Absent,
@@ -115,7 +115,7 @@ pub struct ServiceHealth {
     pub address: String,
     /// The instances that are advertised.
     pub instances: u32,
-    /// How many of them are in use: they are ready, not withheld, and not on drained nodes.
+    /// How many of them are in use: they are ready, not on drained nodes, and not degraded unless all such are.
     pub ready: u32,
     /// How many of them are degraded.
     pub degraded: u32,

@@ -1,6 +1,6 @@
 //! The services that the nodes of a mesh advertise.
 
-use std::fmt;
+use std::{borrow::Borrow, collections::BTreeSet, fmt};
 
 use crate::{
     Error, Result, limits,
@@ -61,6 +61,18 @@ impl Service {
         let tags = [None].into_iter().chain(self.tags.iter().map(|tag| Some(tag.as_str())));
         tags.map(|tag| Selector { name: &self.name, tag })
     }
+}
+
+/// Of the instances among which a caller chooses, removes the degraded ones of each service that has a healthy one. The others stay, since
+/// removing them would turn an overload into an outage.
+pub fn prefer_healthy<T>(instances: &mut Vec<(T, impl Borrow<Service>)>) {
+    let services = instances.iter().map(|(_, service)| -> &Service { service.borrow() });
+    let healthy: BTreeSet<String> =
+        services.filter(|service| service.problem.is_empty()).map(|service| service.name.clone()).collect();
+    instances.retain(|(_, service)| {
+        let Service { name, problem, .. } = service.borrow();
+        problem.is_empty() || !healthy.contains(name)
+    });
 }
 
 /// What a caller asks for: `NAME` for all instances of a service, or `TAG.NAME` for those with a tag.
@@ -198,6 +210,14 @@ mod tests {
         for text in ["", ".", ".billing", "v2.", "v2.Billing", &format!("{}.billing", "t".repeat(64))] {
             assert!(matches!(Selector::parse(text), Err(Error::InvalidArgument { .. })), "{text}");
         }
+    }
+
+    #[test]
+    fn a_degraded_instance_stays_only_if_its_service_has_no_healthy_one() {
+        let degraded = |name| Service { problem: "it hangs".into(), ..Service::new(name) };
+        let mut instances = vec![(1, degraded("billing")), (2, Service::new("billing")), (3, degraded("shop"))];
+        prefer_healthy(&mut instances);
+        assert_eq!(Vec::from_iter(instances.iter().map(|(number, _)| *number)), [2, 3]);
     }
 
     #[test]

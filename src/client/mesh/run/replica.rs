@@ -18,7 +18,7 @@ use meshstore_api::{
     model::{
         millis,
         presence::{DRAINED, Graph, PRESENCE_KEY_PREFIX},
-        service::{NodeServices, Selector, Service},
+        service::{NodeServices, Selector, Service, prefer_healthy},
         watch::Change,
     },
     proto::{convert::expected, v1},
@@ -227,11 +227,13 @@ impl Replica {
             let host = node.ip_address.clone();
             Some(Instance { node: node.name.clone(), host, port: service.port, tags: service.tags.clone(), cost })
         };
-        let mut instances = Vec::new();
+        let mut reachable = Vec::new();
         for node in services.values() {
             let selected = node.services.iter().filter(|service| service.ready && selector.matches(service));
-            instances.extend(selected.filter_map(|service| instance(node, service)));
+            reachable.extend(selected.filter_map(|service| Some((instance(node, service)?, service))));
         }
+        prefer_healthy(&mut reachable);
+        let mut instances: Vec<Instance> = reachable.into_iter().map(|(instance, _)| instance).collect();
         instances.sort_by(|a, b| (a.cost, &a.node, a.port).cmp(&(b.cost, &b.node, b.port)));
         instances
     }

@@ -58,7 +58,7 @@ impl MeshCache {
     }
 
     /// The current meshes. If they are large, a slightly stale cached copy may be returned.
-    pub(in crate::services) fn recent(&self, node: &Node) -> Result<Arc<Meshes>> {
+    fn recent(&self, node: &Node) -> Result<Arc<Meshes>> {
         let recent = self.cached().filter(|cached| millis(cached.read_at.elapsed()) < cached.meshes.max_lag_ms());
         recent.map_or_else(|| self.current(node), |cached| Ok(cached.meshes))
     }

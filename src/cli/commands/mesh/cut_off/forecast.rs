@@ -20,7 +20,7 @@ pub(super) struct Observed {
 pub(in crate::commands::mesh) struct CutOff {
     /// The present nodes that it removes, or separates from others.
     pub(super) nodes: BTreeSet<String>,
-    /// The services whose ready instances would all be on such nodes, or on drained ones.
+    /// The services whose ready instances, or whose healthy ones, would all be on such nodes or on drained ones.
     pub(super) services: BTreeSet<String>,
 }
 
@@ -33,19 +33,23 @@ impl Observed {
         let removed = &present_nodes(before) - &remaining;
         let separated = separated_nodes(before, &after, &remaining);
         let nodes = removed.union(&separated).map(|name| (*name).to_owned()).collect();
-        let lost = &self.usable_services(before, &BTreeSet::new()) - &self.usable_services(&after, &nodes);
+        let lost_among = |counts: fn(&Service) -> bool| {
+            &self.selectors(before, &BTreeSet::new(), counts) - &self.selectors(&after, &nodes, counts)
+        };
+        let lost =
+            &lost_among(|service| service.ready) | &lost_among(|service| service.ready && service.problem.is_empty());
         // A service that is lost as a whole is named without its tags.
         let is_implied = |selector: &str| selector.rsplit_once('.').is_some_and(|(_, name)| lost.contains(name));
         let services = lost.iter().filter(|selector| !is_implied(selector)).cloned().collect();
         CutOff { nodes, services }
     }
 
-    /// Each `NAME` and `TAG.NAME` that has a ready instance on a node that is neither drained nor cut off.
-    fn usable_services(&self, graph: &Graph, cut_off: &BTreeSet<String>) -> BTreeSet<String> {
+    /// Each `NAME` and `TAG.NAME` that has an instance that `counts`, on a node that is neither drained nor cut off.
+    fn selectors(&self, graph: &Graph, cut_off: &BTreeSet<String>, counts: fn(&Service) -> bool) -> BTreeSet<String> {
         let nodes = graph.nodes.values().filter(|node| node.status != DRAINED && !cut_off.contains(&node.name));
         let instances = nodes.filter_map(|node| self.services.get(&node.id)).flatten();
         instances
-            .filter(|service| service.ready)
+            .filter(|service| counts(service))
             .flat_map(Service::selectors)
             .map(|selector| selector.to_string())
             .collect()
@@ -234,6 +238,18 @@ mod tests {
         assert!(chain.cut_off_by(&[drain("a")]).services.is_empty());
         chain.services.insert("a".into(), vec![Service::new("dns").tag("v2"), Service::new("web").tag("v2")]);
         assert_eq!(Vec::from_iter(chain.cut_off_by(&[drain("a")]).services), ["v2.dns", "web"]);
+    }
+
+    #[test]
+    fn a_degraded_instance_does_not_replace_a_healthy_one() {
+        let mut chain = mesh("a-b b-c");
+        let mut hung = Service::new("shop");
+        hung.problem = "it hangs".into();
+        chain.services.insert("a".into(), vec![hung]);
+        assert_eq!(Vec::from_iter(chain.cut_off_by(&[drain("a")]).services), ["shop"]);
+        chain.services.insert("c".into(), vec![Service::new("shop")]);
+        assert_eq!(Vec::from_iter(chain.cut_off_by(&[drain("c")]).services), ["shop"]);
+        assert!(chain.cut_off_by(&[drain("a")]).services.is_empty());
     }
 
     proptest! {

@@ -278,7 +278,8 @@ func (r *EngineRunner) Paths(ctx context.Context) (*Paths, error) {
 }
 
 // Resolve returns the ready instances of a service, nearest first by cost, without those on drained or unreachable nodes. They come
-// from the same copy of the graph as the paths. TAG.NAME selects only those with that tag.
+// from the same copy of the graph as the paths. Degraded instances are returned only if there are no others. TAG.NAME selects only
+// those with that tag.
 //
 // Errors: ErrInvalidArgument; those of Paths.
 func (r *EngineRunner) Resolve(ctx context.Context, service string) (Resolved, error) {

@@ -28,7 +28,7 @@ const (
 	// Never sent.
 	NodeHealth_UNSPECIFIED NodeHealth_State = 0
 	NodeHealth_PRESENT     NodeHealth_State = 1
-	// Its lease was revoked, or it was renamed.
+	// Its lease was revoked, or a rename has ended its presence.
 	NodeHealth_LEFT NodeHealth_State = 2
 	// Its lease expired.
 	NodeHealth_FAILED NodeHealth_State = 3

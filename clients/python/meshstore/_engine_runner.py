@@ -228,7 +228,7 @@ class EngineRunner(Runner[M], Sender[M], LeaseScope[M, Engine[M]]):
     async def resolve(self, service: str) -> Resolved:
         """The ready instances of a service, without those on drained or unreachable nodes. Served locally, like `paths`.
 
-        `TAG.NAME` selects the instances with that tag.
+        Degraded instances are returned only if there are no others. `TAG.NAME` selects the instances with that tag.
         """
         resolved = await self._mode.wait(self._native_runner.resolve(text("service", service)))
         return Resolved([Instance(**fields) for fields in resolved["instances"]], resolved["age"])

@@ -1,6 +1,6 @@
 //! The leader's observation of instances: one that has stopped asking for mail, or has lost its grant, is marked in its engine's record.
 //!
-//! Mail needs no such mark, since it goes only to those that ask. The mark is for `resolve`, DNS and operators.
+//! Mail goes only to those that ask, so there the mark merely ends an instance's head start. It is for `resolve`, DNS and operators.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

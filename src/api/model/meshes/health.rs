@@ -46,7 +46,7 @@ impl Health {
 pub enum NodeState {
     /// It is present.
     Present,
-    /// Its lease was revoked, or it was renamed.
+    /// Its lease was revoked, or a rename has ended its presence.
     Left,
     /// Its lease expired.
     Failed,

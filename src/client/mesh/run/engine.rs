@@ -334,7 +334,7 @@ impl EngineRunner {
     }
 
     /// The ready instances of a service, without those on drained or unreachable nodes. They come from the same copy as the paths.
-    /// `TAG.NAME` selects the instances with that tag.
+    /// Degraded instances are returned only if there are no others. `TAG.NAME` selects the instances with that tag.
     ///
     /// Errors: `InvalidArgument`; as for [`paths`](Self::paths).
     pub async fn resolve(&self, service: &str) -> Result<Resolved> {

@@ -41,8 +41,9 @@ fn bytes_in(directory: &Path) -> u64 {
 fn the_data_file_stays_bounded_under_repeated_overwrites() {
     let directory = tempfile::tempdir().unwrap();
     let sled = Sled::open(directory.path(), 1 << 20).unwrap();
-    let pair = |key: String| (Bytes::from(key), Some(Bytes::from_static(&[7; 100])));
     for round in 0..100 {
+        // Each round has another value, since sled skips a write that changes nothing.
+        let pair = |key: String| (Bytes::from(key), Some(Bytes::from(vec![round; 100])));
         // The keys that stay keep each segment in use, until sled moves them.
         let staying = (0..32).map(|key| format!("staying/{round:03}/{key:02}"));
         let overwritten = (0..1_000).map(|key| format!("overwritten/{key:03}"));

@@ -1217,7 +1217,7 @@ type ServiceHealth struct {
 	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
 	// The instances that are advertised.
 	Instances uint32 `protobuf:"varint,3,opt,name=instances,proto3" json:"instances,omitempty"`
-	// How many of them are in use: ready, not on drained nodes, and without a `problem` unless all such have one.
+	// How many of them are in use: ready, and not on drained nodes. Those with a `problem` count only if there are no others.
 	Ready uint32 `protobuf:"varint,4,opt,name=ready,proto3" json:"ready,omitempty"`
 	// How many of them have a `problem`.
 	Degraded uint32 `protobuf:"varint,5,opt,name=degraded,proto3" json:"degraded,omitempty"`

@@ -1,6 +1,7 @@
 //! The leader's observation of instances: one that has stopped asking for mail, or has lost its grant, is marked in its engine's record.
 //!
-//! Mail goes only to those that ask, so there the mark merely ends an instance's head start. It is for `resolve`, DNS and operators.
+//! The mark is for `resolve`, DNS and operators. Mail hardly needs it, since only instances that ask get any; a marked one just loses the
+//! head start that the nearest instance has.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

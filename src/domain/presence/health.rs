@@ -92,7 +92,7 @@ fn services(view: &View, mesh_id: &str, nodes: &[NodeHealth]) -> Result<Vec<Serv
         let named = by_name.get(selector.name).into_iter().flatten();
         let mut instances: Vec<_> = named.copied().filter(|(_, service)| selector.matches(service)).collect();
         let advertised = instances.len();
-        let degraded = instances.iter().filter(|(_, service)| !service.problem.is_empty()).count();
+        let degraded = instances.iter().filter(|(_, service)| service.is_degraded()).count();
         instances.retain(|(node, service)| service.ready && !node.drained);
         prefer_healthy(&mut instances);
         let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);

@@ -155,8 +155,10 @@ fn record_presences(view: &View, _: &Meshes) -> Result<Write> {
             return Ok(());
         }
         let last = LastPresence::decode(view, key, record)?;
+        if last.end().is_some() && view.record(&item::key(&node_id))?.is_some() {
+            return Ok(());
+        }
         write.transaction.then.push(match item::read(view, &node_id)? {
-            Some(Item::Node(_)) if last.end().is_some() => return Ok(()),
             Some(Item::Node(node)) => {
                 last.ended(last.unrecorded_end(&node, &address::stored(view, &node_id)?.unwrap_or_default()))
             }

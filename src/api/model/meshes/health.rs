@@ -115,7 +115,7 @@ pub struct ServiceHealth {
     pub address: String,
     /// The instances that are advertised.
     pub instances: u32,
-    /// How many of them are in use: they are ready, not on drained nodes, and not degraded unless all such are.
+    /// How many of them are in use: ready, and not on drained nodes. Degraded ones count only if there are no others.
     pub ready: u32,
     /// How many of them are degraded.
     pub degraded: u32,

@@ -56,6 +56,11 @@ impl Service {
         Self { ready, ..self }
     }
 
+    /// Whether the store has found a [problem](Self::problem) with it.
+    pub fn is_degraded(&self) -> bool {
+        !self.problem.is_empty()
+    }
+
     /// All that a caller can ask for to get this instance.
     pub fn selectors(&self) -> impl Iterator<Item = Selector<'_>> {
         let tags = [None].into_iter().chain(self.tags.iter().map(|tag| Some(tag.as_str())));
@@ -66,12 +71,15 @@ impl Service {
 /// Of the instances among which a caller chooses, removes the degraded ones of each service that has a healthy one. The others stay, since
 /// removing them would turn an overload into an outage.
 pub fn prefer_healthy<T>(instances: &mut Vec<(T, impl Borrow<Service>)>) {
-    let services = instances.iter().map(|(_, service)| -> &Service { service.borrow() });
+    let services = || instances.iter().map(|(_, service)| -> &Service { service.borrow() });
+    if !services().any(Service::is_degraded) {
+        return;
+    }
     let healthy: BTreeSet<String> =
-        services.filter(|service| service.problem.is_empty()).map(|service| service.name.clone()).collect();
+        services().filter(|service| !service.is_degraded()).map(|service| service.name.clone()).collect();
     instances.retain(|(_, service)| {
-        let Service { name, problem, .. } = service.borrow();
-        problem.is_empty() || !healthy.contains(name)
+        let service: &Service = service.borrow();
+        !service.is_degraded() || !healthy.contains(&service.name)
     });
 }
 

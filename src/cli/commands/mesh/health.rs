@@ -190,7 +190,7 @@ fn services_table(status: &MeshStatus) -> String {
     let columns = ["service", "ready", "mail", "errors/s", "wait ms", "reply ms"];
     let mut lines = vec![output::table(&columns, status.health.services.iter().map(row))];
     for node in &status.health.nodes {
-        for Service { name, problem, .. } in node.services.iter().filter(|service| !service.problem.is_empty()) {
+        for Service { name, problem, .. } in node.services.iter().filter(|service| service.is_degraded()) {
             lines.push(format!("{name} on {} {problem}", output::cell(&node.node_name)));
         }
     }
@@ -207,7 +207,7 @@ fn summary(MeshHealth { health, partitions, links_down, nodes, services }: &Mesh
     if *links_down > 0 {
         text += &format!(", {links_down} {} down", if *links_down == 1 { "link" } else { "links" });
     }
-    let degraded = nodes.iter().flat_map(|node| &node.services).filter(|service| !service.problem.is_empty()).count();
+    let degraded = nodes.iter().flat_map(|node| &node.services).filter(|service| service.is_degraded()).count();
     if degraded > 0 {
         text += &format!(", {degraded} {} degraded", if degraded == 1 { "instance" } else { "instances" });
     }

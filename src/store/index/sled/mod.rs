@@ -5,8 +5,8 @@
 //! * Only plain `insert` and `remove`, never a batch or a transaction. Those take a process-wide lock, and concurrent reads fall
 //!   to a tenth of their speed.
 //! * On Linux its `flush` never calls fsync. So after it, every file of the directory is synced through our own descriptors. The
-//!   kernel reports a write error once to each descriptor that was open at the time, so one is kept open here, in case sled's own has
-//!   already been told.
+//!   kernel reports a write error once to each descriptor that was open at the time. sled may have consumed the report to its own
+//!   descriptor, so a second one is kept open here.
 //! * Its background thread is off. After a burst of writes it can go on moving the same pages forever, at half a megabyte per second.
 //!   Writes clean up dead segments, too, so the file is as large under load without it. But it does not shrink while idle.
 //! * A write that finds no space breaks sled permanently, reads included. So before each write, sled's file is given as many blocks

@@ -37,7 +37,7 @@ impl Observed {
             &self.selectors(before, &BTreeSet::new(), counts) - &self.selectors(&after, &nodes, counts)
         };
         let lost =
-            &lost_among(|service| service.ready) | &lost_among(|service| service.ready && service.problem.is_empty());
+            &lost_among(|service| service.ready) | &lost_among(|service| service.ready && !service.is_degraded());
         // A service that is lost as a whole is named without its tags.
         let is_implied = |selector: &str| selector.rsplit_once('.').is_some_and(|(_, name)| lost.contains(name));
         let services = lost.iter().filter(|selector| !is_implied(selector)).cloned().collect();

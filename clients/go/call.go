@@ -21,6 +21,9 @@ const (
 	firstBackoff           = 20 * time.Millisecond
 	maxBackoff             = time.Second
 	maxRetryAfter          = 5 * time.Second
+	// minWriteTimeout lets an attempt outlast its wait for the log and a lost packet, if that leaves half of the call's time. A write
+	// that times out has an unknown outcome, and its retry adds to the load.
+	minWriteTimeout = time.Second
 	// maxReserve is the most of a call's time that is kept for its attempts while it queues in the client.
 	maxReserve        = 2 * time.Second
 	largeRequestBytes = 64 << 10
@@ -178,6 +181,9 @@ func (c *call) attempt(send sender) *Error {
 // attemptContext returns a context that is cancelled when the attempt should be abandoned.
 func (c *call) attemptContext(to *endpoint) (context.Context, context.CancelFunc) {
 	timeout := doubled(clamp(c.budget/5, minAttemptTimeout, maxFirstAttemptTimeout), c.timeouts, maxDeadline)
+	if least := clamp(c.budget/2, 0, minWriteTimeout); c.method.writes && !urgentCalls[c.method.path] && timeout < least {
+		timeout = least
+	}
 	if !c.method.mayRunLong && !c.isLarge {
 		return context.WithTimeout(c.ctx, timeout)
 	}

@@ -49,6 +49,9 @@ use super::{
 use crate::Client;
 
 const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
+/// A write that times out has an unknown outcome, and its retry adds to the load. So an attempt outlasts its wait for the log and a lost
+/// packet, if that leaves half of the call's time.
+const MIN_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The most of a call's time that is kept for its attempts while it queues in the client.
@@ -176,7 +179,11 @@ impl<'a> Call<'a> {
     /// Makes the next attempt of a unary call.
     pub(super) async fn attempt_unary(&mut self, method: &Method, message: Bytes) -> Result<Bytes> {
         let Method { path, kind, .. } = *method;
-        let timeout = self.prepare_attempt(message.len())?;
+        let mut timeout = self.prepare_attempt(message.len())?;
+        if kind.is_write && !is_urgent_call(path) {
+            let remaining = self.deadline.saturating_duration_since(Instant::now());
+            timeout = timeout.max(MIN_WRITE_TIMEOUT.min(self.budget / 2).min(remaining));
+        }
         let selects_by_id = || message.windows(ID_FIELD.len()).any(|part| part == ID_FIELD);
         let is_slow =
             message.len() > limits::MULTIPLEXED_BYTES || (WRITES_BY_FILTER.contains(&path) && !selects_by_id());

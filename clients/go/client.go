@@ -61,6 +61,7 @@ type shared struct {
 	cursors  cursorOwners
 	cleanups cleanups
 	retries  retryBudget
+	renewals renewalRounds
 }
 
 // Connect connects to the cluster specified by a connection string; see ParseConfig. For TLS use ConnectConfig.

@@ -288,6 +288,25 @@ func TestSlowALeaseOutlivesItsTimeAndItsLeader(t *testing.T) {
 	Fails(t, lease.Err(), meshstore.ErrLeaseLost)
 }
 
+func TestLeasesAreRenewedTogetherAndLostAlone(t *testing.T) {
+	_, client := single(t)
+	ctx, stub := Context(t), pb.NewLeaseClient(client)
+	var leases []*meshstore.Lease
+	for len(leases) < 10 {
+		leases = append(leases, Must(client.GrantLease(ctx, 6*time.Second))(t))
+	}
+	Must(stub.Revoke(ctx, &pb.RevokeLeaseRequest{Id: leases[0].ID()}))(t)
+	Next(t, leases[0].Done())
+	Eventually(t, "the others are renewed at one revision", func() bool {
+		revisions := map[uint64]bool{}
+		for _, lease := range leases[1:] {
+			Check(t, lease.Err())
+			revisions[Must(stub.Show(ctx, &pb.ShowLeaseRequest{Id: lease.ID()}))(t).Lease.Version.ModRevision] = true
+		}
+		return len(revisions) == 1
+	})
+}
+
 func TestALeaseIsLostBeforeTheStoreEndsIt(t *testing.T) {
 	cluster, observer := single(t)
 	ctx := Context(t)

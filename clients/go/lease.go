@@ -82,25 +82,28 @@ func (c *Client) revoke(ctx context.Context, id uint64) error {
 	return err
 }
 
-// keepAlive renews a lease every third of its TTL, and calls renewed with the uptime from just before each acknowledged request. It
-// returns true when life is cancelled, and false if the lease no longer exists.
+// keepAlive renews a lease before a third of its TTL is over, and calls renewed with the uptime from just before each acknowledged
+// request. It returns true when life is cancelled, and false if the lease no longer exists.
 func (c *Client) keepAlive(life context.Context, id uint64, ttl time.Duration, renewed func(sent time.Duration)) bool {
 	// Several attempts must fit into the lease's TTL, whatever the client's deadline is.
 	leases := pb.NewLeaseClient(c.WithDeadline(clamp(ttl/2, time.Second, defaultDeadline)))
-	for wait := ttl / 3; sleep(life, wait); {
-		sent := uptime()
-		_, err := leases.KeepAlive(life, &pb.KeepAliveRequest{Ids: []uint64{id}})
-		switch {
-		case err == nil:
-			renewed(sent)
-			wait = ttl/3 - (uptime() - sent)
-		case errors.Is(err, ErrNotFound):
-			return false
-		default:
-			wait = clamp(ttl/50, firstBackoff, maxBackoff)
+	for sent := uptime(); ; {
+		var isRenewed bool
+		sent, isRenewed = c.renewals.renewWithOthers(life, leases, id, sent+ttl/3, ttl/6)
+		for !isRenewed {
+			sent = uptime()
+			_, err := leases.KeepAlive(life, &pb.KeepAliveRequest{Ids: []uint64{id}})
+			switch {
+			case err == nil:
+				isRenewed = true
+			case errors.Is(err, ErrNotFound):
+				return false
+			case !sleep(life, clamp(ttl/50, firstBackoff, maxBackoff)):
+				return true
+			}
 		}
+		renewed(sent)
 	}
-	return true
 }
 
 // ending tracks the lifetime of a lease or an engine, and why it ended.

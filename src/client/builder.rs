@@ -17,6 +17,7 @@ use crate::{
     coordination::{
         clock::{self, Clock},
         lock,
+        renewal_rounds::RenewalRounds,
     },
     credentials::{CredentialProvider, CredentialSource, Sources, Tls},
     transport::{
@@ -230,6 +231,7 @@ impl Builder {
             last_seen: AtomicU64::new(0),
             created_at: Instant::now(),
             clock: self.clock,
+            renewal_rounds: RenewalRounds::default(),
             next_refresh_ms: AtomicU64::new(crate::shared::FAST_REFRESH_INTERVAL_MS),
             refresh_lock: tokio::sync::Mutex::default(),
             lock_waits: tokio::sync::Semaphore::new(lock::MAX_CONCURRENT_WAITS),

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::{
     Client, builder,
     cleanups::Cleanups,
-    coordination::clock,
+    coordination::{clock, renewal_rounds::RenewalRounds},
     credentials::CredentialProvider,
     transport::{
         backoff,
@@ -49,6 +49,7 @@ pub(crate) struct Shared {
     pub(crate) created_at: Instant,
     /// The clock used for lease expiry; it also counts time in which the machine was suspended.
     pub(crate) clock: clock::Clock,
+    pub(crate) renewal_rounds: RenewalRounds,
     /// When the list of members is next refreshed, in milliseconds since `created_at`.
     pub(crate) next_refresh_ms: AtomicU64,
     /// Held while the list of members is being refreshed.

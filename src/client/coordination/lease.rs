@@ -5,7 +5,7 @@
 //! reached the leader, so it never ends the lease earlier than the client thinks. The client therefore stops relying on the
 //! lease while it still exists.
 
-use std::{future::Future, sync::Arc, time::Duration};
+use std::{future::Future, pin::pin, sync::Arc, time::Duration};
 
 use meshstore_api::{
     Error, Result,
@@ -19,10 +19,13 @@ use meshstore_api::{
 use tokio::{
     sync::watch,
     task::AbortHandle,
-    time::{Instant, sleep, sleep_until},
+    time::{Instant, sleep, sleep_until, timeout_at},
 };
 
-use super::clock::Timestamp;
+use super::{
+    clock::Timestamp,
+    renewal_rounds::{Schedule, renew_with_others},
+};
 use crate::{Client, Page, PageRequest, ReadMode, Written, pages, transport::endpoints::Preference};
 
 /// The store counts leases in whole milliseconds.
@@ -130,8 +133,8 @@ async fn keep_alive(client: &Client, id: u64, deadline: Instant) -> Result<Durat
     Ok(Duration::from_millis(renewed.ttl_ms))
 }
 
-/// A lease that is kept alive until this handle is dropped: it is renewed whenever a third of its time to live is over. After
-/// the drop it expires on its own. To end it at once, call [`revoke`](Self::revoke).
+/// A lease that is kept alive until this handle is dropped: it is renewed before a third of its time to live is over, in one
+/// call with the client's other leases. After the drop it expires on its own. To end it at once, call [`revoke`](Self::revoke).
 #[derive(Debug)]
 pub struct LeaseHandle {
     client: Client,
@@ -250,10 +253,29 @@ async fn renew_until_lost(
     lost.send_replace(Some(loss));
 }
 
-/// Waits until a third of the time to live is over, and renews the lease. Returns when that request was sent; `None` if the
-/// lease has expired.
+/// Renews the lease when a third of its time to live is over, or earlier together with others. Returns when that request was sent;
+/// `None` if the lease has expired.
 async fn renew_when_due(client: &Client, id: u64, ttl: Duration, expires_at: Instant) -> Option<Timestamp> {
-    sleep_until(expires_at - (ttl - ttl / 3)).await;
+    let due_at = expires_at - (ttl - ttl / 3);
+    if client.pin.is_some() {
+        sleep_until(due_at).await;
+        return renew_alone(client, id, ttl, expires_at).await;
+    }
+    let leeway = ttl / 6;
+    let mut round = pin!(renew_with_others(client, id, Schedule { earliest: due_at - leeway, due_at, expires_at }));
+    match timeout_at(due_at + leeway, &mut round).await {
+        Ok(Some(sent_at)) => Some(sent_at),
+        Ok(None) => renew_alone(client, id, ttl, expires_at).await,
+        // Either the store is slow, or other leases keep the round in conflict.
+        Err(_) => tokio::select! {
+            biased;
+            Some(sent_at) = round => Some(sent_at),
+            sent_at = renew_alone(client, id, ttl, expires_at) => sent_at,
+        },
+    }
+}
+
+async fn renew_alone(client: &Client, id: u64, ttl: Duration, expires_at: Instant) -> Option<Timestamp> {
     loop {
         let sent_at = Timestamp::now(&client.shared.clock);
         match keep_alive(client, id, expires_at).await {

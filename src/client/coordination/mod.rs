@@ -6,3 +6,4 @@ pub(crate) mod clock;
 pub(crate) mod election;
 pub(crate) mod lease;
 pub(crate) mod lock;
+pub(crate) mod renewal_rounds;

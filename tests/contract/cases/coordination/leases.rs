@@ -143,6 +143,28 @@ async fn the_holder_of_a_lease_is_notified_when_it_is_lost(client: &Client) {
     kept.revoke().await.unwrap();
 }
 
+async fn the_leases_of_a_client_are_renewed_together_and_end_alone(client: &Client) {
+    const TTL: Duration = Duration::from_secs(6);
+    let leases = client.leases();
+    let mut held = Vec::new();
+    for _ in 0..10 {
+        held.push(leases.grant(TTL).await.unwrap());
+    }
+    let dropped = leases.grant(TTL).await.unwrap().id();
+    let revoked = leases.grant(TTL).await.unwrap();
+    let long = leases.grant(10 * MINUTE).await.unwrap();
+    leases.revoke(revoked.id()).await.unwrap();
+    revoked.lost().await;
+    until_gone(client, dropped).await;
+
+    let mut all = leases.list_all().await.unwrap();
+    all.retain(|lease| held.iter().any(|handle| handle.id() == lease.id && !handle.is_lost()));
+    assert_eq!(all.len(), held.len());
+    let revisions: BTreeSet<u64> = all.iter().map(|lease| lease.mod_revision).collect();
+    assert!(revisions.len() <= 2, "{all:?}");
+    assert_eq!(leases.show(long.id()).await.unwrap().0.version, 1, "it is not due for a long time");
+}
+
 async fn many_leases_are_renewed_at_one_revision(client: &Client) {
     let leases = client.leases();
     let mut ids = Vec::new();
@@ -413,4 +435,5 @@ cases! {
     an_unrenewed_lease_expires_with_all_its_keys,
     a_lease_that_is_kept_alive_outlives_its_ttl,
     the_holder_of_a_lease_is_notified_when_it_is_lost,
+    the_leases_of_a_client_are_renewed_together_and_end_alone,
 }

@@ -11,6 +11,7 @@ No encoder writes a str or a float like that, so a str that looks like a date st
 
 from __future__ import annotations
 
+import functools
 import json
 import math
 import re
@@ -32,13 +33,12 @@ _MAX_DIGITS = 1000
 # A float keeps every number of 15 significant digits, some of 16 or 17, and never needs more.
 _SAFE_FLOAT_DIGITS = 15
 _MAX_FLOAT_DIGITS = 17
-_LONG_NUMBER = re.compile(r"[\d.]{16}")
 _PATTERN_OPTIONS = {re.IGNORECASE: "i", re.MULTILINE: "m", re.DOTALL: "s", re.VERBOSE: "x"}
 _STORABLE = (
     "dict, list, tuple, str, int, float, bool, None, datetime, date, Decimal, UUID, Enum, a dataclass or a model"
 )
-# Matches every string, so that a search never begins inside one. The group is set for marked strings, except keys.
-_STRING = re.compile(r'"([0-9a-f]{4,8}\\u002[dD][0-9a-fTZ:.-]{5,27})"(?!\s*:)|"[^"\\]*(?:\\.[^"\\]*)*"')
+# A marked string that is not a key. A quote after a backslash never begins a string, and no digit follows one that ends a string.
+_MARKED = re.compile(r'"(?<!\\")([0-9a-f]{4,8}\\u002[dD][0-9a-fTZ:.-]{5,27})"(?!\s*:)')
 _TIME = re.compile(r"(\d{4}-\d\d-\d\d)[Tt ](\d\d:\d\d:\d\d)(?:\.(\d+))?(?:[Zz]|([+-]\d\d:\d\d))")
 
 
@@ -208,22 +208,17 @@ _WRITERS: dict[type, Callable[[Any], str]] = {
 
 def loads(text: str, parse_float: Callable[[str], object] | None = None) -> Any:
     """Reads JSON. `parse_float` replaces the choice between float and Decimal."""
-    if _EXPONENT in text or _LONG_NUMBER.search(text):
-        parse_float = parse_float or number
     if _HYPHEN not in text and _HYPHEN_OF_JAVASCRIPT not in text:
-        return json.loads(text, parse_float=parse_float)
+        return _decoder(parse_float or number).decode(text)
     # The parser does not expose escapes, so each marked string is replaced by NaN, which JSON cannot contain otherwise.
-    marked: list[object] = []
+    parts = _MARKED.split(text)
+    marked = map(_parse_marked, parts[1::2])
+    return json.loads("NaN".join(parts[::2]), parse_float=parse_float or number, parse_constant=lambda _: next(marked))
 
-    def replace_marked(string: re.Match[str]) -> str:
-        if string[1] is None:
-            return string[0]
-        marked.append(_parse_marked(json.loads(string[0])))
-        return "NaN"
 
-    plain = _STRING.sub(replace_marked, text)
-    marked.reverse()
-    return json.loads(plain, parse_float=parse_float, parse_constant=lambda _: marked.pop())
+@functools.cache
+def _decoder(parse_float: Callable[[str], object]) -> json.JSONDecoder:
+    return json.JSONDecoder(parse_float=parse_float)
 
 
 def number(text: str) -> float | Decimal:
@@ -238,7 +233,8 @@ def number(text: str) -> float | Decimal:
     return rounded if fits else exact
 
 
-def _parse_marked(text: str) -> object:
+def _parse_marked(escaped: str) -> object:
+    text = escaped.replace(_HYPHEN, "-").replace(_HYPHEN_OF_JAVASCRIPT, "-")
     try:
         if len(text) == len("2026-01-31"):
             return date.fromisoformat(text)

@@ -5,20 +5,24 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
+from functools import lru_cache
+from operator import itemgetter
 from typing import Any, Callable, Generic, TypeVar
 
 from ._arguments import non_negative
 from ._link import Fields, Link
-from ._modes import M, Stream, operation
+from ._modes import Blocking, M, Stream, operation
 
 T = TypeVar("T")
 
 _PAGE_SIZE = 1000
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_MILLISECOND = timedelta(milliseconds=1)
 
 
+@lru_cache(maxsize=16)  # Values are often written together, and most only once.
 def datetime_from_ms(ms: int) -> datetime:
-    return _EPOCH + timedelta(milliseconds=ms)
+    return _EPOCH + _MILLISECOND * ms
 
 
 @dataclass(frozen=True)
@@ -36,14 +40,16 @@ class Entry(Generic[T]):
 
 
 def entry_of(key: str, value: T, version: Fields) -> Entry[T]:
-    return Entry(
-        key=key,
-        value=value,
-        revision=version["mod_revision"] if "mod_revision" in version else version["revision"],
-        version=version["version"],
-        created_at=datetime_from_ms(version["created_at_ms"]),
-        updated_at=datetime_from_ms(version["updated_at_ms"]),
-    )
+    # The constructor of a frozen dataclass takes three times as long.
+    entry: Entry[T] = object.__new__(Entry)
+    fields = entry.__dict__
+    fields["key"] = key
+    fields["value"] = value
+    fields["revision"] = version["mod_revision"] if "mod_revision" in version else version["revision"]
+    fields["version"] = version["version"]
+    fields["created_at"] = datetime_from_ms(version["created_at_ms"])
+    fields["updated_at"] = datetime_from_ms(version["updated_at_ms"])
+    return entry
 
 
 class Pages(Stream[M, T]):
@@ -55,30 +61,27 @@ class Pages(Stream[M, T]):
         method: str,
         request: Fields,
         *,
-        items: str,
+        items: str | Callable[[Fields], list[Any]],
         read: Callable[[Any], T],
         limit: int | None = None,
         flat: bool = False,
         optional: bool = False,
         sized: bool = True,
         first: Fields | None = None,
-        on_page: Callable[[Fields], None] | None = None,
     ) -> None:
-        """`items` is the field of the response that holds the items, and `read` converts one item.
+        """`items` is the field of the response that holds the items, or a function that gets them from it. `read` converts one item.
 
         With `flat`, the limit and the cursor are fields of the request, not of its `page`. With `optional`, a list that does not
-        exist is empty. `sized` says whether the request has a limit field. `first` holds fields that are sent only for the first
-        page. `on_page` is called with each response before its items are read.
+        exist is empty. `sized` says whether the request has a limit field. `first` holds fields that only the first request has.
         """
         self._mode = link.mode
         self._call = link.call_if_found if optional else link.call
         self._method = method
         self._request = request
-        self._field = items
+        self._items_of = itemgetter(items) if isinstance(items, str) else items
         self._read = read
         self._flat = flat
         self._sized = sized
-        self._on_page = on_page
         self._remaining = float("inf") if limit is None else non_negative("limit", limit)
         self._first = first or {}
         self._cursor: str | None = ""
@@ -92,6 +95,10 @@ class Pages(Stream[M, T]):
             found.append(self._read(self._items.popleft()))
         return found
 
+    def __next__(self: Pages[Blocking, T]) -> T:
+        # An item of the current page needs no coroutine.
+        return self._read(self._items.popleft()) if self._items else super().__next__()
+
     async def _next(self) -> T | None:
         return self._read(self._items.popleft()) if self._items or await self._fetch() else None
 
@@ -102,10 +109,11 @@ class Pages(Stream[M, T]):
             if self._sized:
                 page["limit"] = min(self._remaining, _PAGE_SIZE)
             request = {**self._request, **self._first, **(page if self._flat else {"page": page})}
-            response = await self._call(self._method, request) or {self._field: [], "next_cursor": ""}
-            if self._on_page is not None:
-                self._on_page(response)
-            self._items.extend(response[self._field])
+            response = await self._call(self._method, request)
+            if response is None:
+                self._cursor = None
+                break
+            self._items.extend(self._items_of(response))
             self._remaining -= len(self._items)
             self._first = {}
             self._cursor = response["next_cursor"] or None

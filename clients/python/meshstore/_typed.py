@@ -43,9 +43,19 @@ class Decoder(Generic[T]):
         return self.loads(document["json"])
 
     def loads(self, text: str) -> T:
+        return self.read(self._parse(text))
+
+    def found_documents(self, page: Fields) -> list[Any]:
+        """The documents in a page of a find, for `read`."""
+        return self._parse_page(page, [document["json"] for document in page["documents"]])
+
+    def aggregated_documents(self, page: Fields) -> list[Any]:
+        """The documents in a page of an aggregation, for `read`."""
+        return self._parse_page(page, page["documents_json"])
+
+    def read(self, document: Any) -> T:
         if self._model is None:
-            return typing.cast("T", _declared.loads(text, self._typed_fields))
-        document = _declared.parse(text, self._typed_fields)
+            return typing.cast("T", document)
         try:
             return typing.cast("T", _read(self._model, document, self._model.__name__))
         except _DecodeError as error:
@@ -55,6 +65,14 @@ class Decoder(Generic[T]):
     def write_back(self, stored: str, replacement: str) -> str:
         """The text to store. It keeps the fields that the model lacks, and the text of unchanged values."""
         return _native.write_back(stored, replacement, self._round_trip)
+
+    def _parse_page(self, page: Fields, texts: list[str]) -> list[Any]:
+        """Parses the documents as one text, which is much faster than one by one."""
+        self.use_types_of(page)
+        return list(self._parse(f"[{','.join(texts)}]"))
+
+    def _parse(self, text: str) -> Any:
+        return (_declared.loads if self._model is None else _declared.parse)(text, self._typed_fields)
 
     def _round_trip(self, text: str) -> str | None:
         try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from contextlib import nullcontext
 from decimal import Decimal
 from typing import Any
 
@@ -15,7 +16,7 @@ from ._requests import filter_json
 from ._results import Entry, Pages, entry_of
 from ._watch import Watch, watch_keys
 from ._writes import write_operation
-from .errors import invalid, wrong_type
+from .errors import NotFound, invalid, wrong_type
 
 
 class Namespace(Handle[M]):
@@ -122,6 +123,23 @@ class Namespace(Handle[M]):
         request = {"namespace": self.name, "keys": as_list("keys", keys)}
         response = await self._link.call_if_found("Storage/DeleteMany", request)
         return 0 if response is None else sum(result["deleted"] for result in response["results"])
+
+    @write_operation
+    async def delete_prefix(self, prefix: str) -> int:
+        """Deletes the values whose keys begin with `prefix`, and returns how many there were.
+
+        Outside a transaction it deletes 1,024 at a time, and a value that is written meanwhile may remain.
+        """
+        if not text("prefix", prefix):
+            raise invalid("prefix", "must not be empty; use clear() to delete all values")
+        link = self._link
+        with nullcontext() if link.writes is None else link.writes.tracking(indivisible=True):
+            try:
+                return await self._mode.wait(link.connection.delete_prefix(self.name, prefix, **link.trace_headers()))
+            except NotFound as error:
+                if error.kind != "namespace":
+                    raise
+                return 0
 
     def keys(self, prefix: str = "") -> Pages[M, str]:
         """The keys that begin with `prefix`, in order."""

@@ -76,22 +76,12 @@ class Watch(Handle[M], Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
     async def next(self, timeout: Seconds | None = None) -> Change[T] | None:
         """The next change; None if none comes within `timeout`, or the watch is closed."""
         wait_ms = timeout_ms(timeout)
-        stream = await self._start()
-        deadline = time.monotonic() + wait_ms / 1000
-        has_waited = False
-        while not self._closed:
-            if self._changes:
-                decode_change = self._changes.popleft()
-                return decode_change()
-            if event := stream.take():
-                self._unpack(*event)
-                continue
-            left_ms = round((deadline - time.monotonic()) * 1000)
-            if has_waited and left_ms <= 0:
-                break
-            await self._mode.wait(stream.ready(max(left_ms, 0)))
-            has_waited = True
-        return None
+        if not self._changes:
+            await self._receive(wait_ms)
+        if self._closed or not self._changes:
+            return None
+        decode_change = self._changes.popleft()
+        return decode_change()
 
     def close(self) -> None:
         """Ends the watch, and every loop over it. Any thread may call it."""
@@ -126,7 +116,23 @@ class Watch(Handle[M], Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
     async def _next(self) -> Change[T] | None:
         return await Watch.next.coroutine(self)
 
-    def _unpack(self, kind: str, revision: int, changes: list[Fields]) -> None:
+    async def _receive(self, wait_ms: int) -> None:
+        """Waits until there is a change, the watch is closed, or the time is over."""
+        stream = await self._start()
+        deadline = time.monotonic() + wait_ms / 1000
+        has_waited = False
+        while not self._closed and not self._changes:
+            if event := stream.take():
+                self._unpack(*event)
+                continue
+            left_ms = round((deadline - time.monotonic()) * 1000)
+            if has_waited and left_ms <= 0:
+                break
+            await self._mode.wait(stream.ready(max(left_ms, 0)))
+            has_waited = True
+
+    def _unpack(self, kind: str, event: Fields) -> None:
+        revision = event["revision"]
         self._revision = self._next_revision
         if kind in ("changes", "current", "progress"):
             self._next_revision = revision
@@ -134,7 +140,7 @@ class Watch(Handle[M], Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
             self._changes.append(partial(Change, "current", revision))
         if kind == "reset":
             self._changes.append(partial(Change, "reset", revision))
-        for change in changes:
+        for change in event["changes"]:
             if change["namespace"] is None:
                 # Decode lazily, so that a `Misfit` in one change does not discard the others.
                 self._changes.append(partial(self._change, revision, change))
@@ -144,10 +150,8 @@ class Watch(Handle[M], Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
     def _change(self, revision: int, change: Fields) -> Change[T]:
         if change["topology"] is not None:
             return Change("put", revision, value=self._read(change["topology"]))
-        record = next(record for record in change.values() if record is not None)
-        now = record.pop("now")
-        before = record.pop("before")
-        [key] = record.values()
+        [record] = filter(None, change.values())
+        key, now, before = record.values()
         return Change(
             kind="delete" if now is None else "put",
             revision=revision,

@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use meshstore_api::{Error, proto::v1, telemetry};
+use meshstore_api::{Error, model::glob::pattern_of_prefix, proto::v1, telemetry};
 use meshstore_client::{
     Builder, Client, CredentialSource, Isolation, Tls,
     mailbox::{Mail, Recipient},
@@ -11,10 +11,11 @@ use meshstore_client::{
 use pyo3::prelude::*;
 
 use crate::{
+    decoded::Decoded,
     errors::{self, Failure},
     graph::GraphFollower,
     lease::LeaseGuard,
-    message::{self, Decoded, text},
+    message::{self, text},
     pending::Pending,
     receive::{Consumer, Received, mailbox_of},
     run::{EngineSettings, RunSettings, Runner},
@@ -110,7 +111,7 @@ impl Connection {
         let (path, method) = message::method(&text("method", method)?)?;
         let request = message::encode(method.input(), request)?;
         self.pending(|client| {
-            let call = async move { Ok(Decoded::new(method.output(), client.call_encoded(path, request).await?)?) };
+            let call = async move { Ok(Decoded::new(method.output(), client.call_encoded(path, request).await?)) };
             telemetry::within_headers(traceparent, tracestate, call)
         })
     }
@@ -268,6 +269,23 @@ impl Connection {
                 None => batches.delete(|_| {}).await?,
             };
             Ok((progress.matched, progress.modified))
+        })
+    }
+
+    /// Deletes the values of a namespace whose keys begin with a prefix, and returns how many there were.
+    #[pyo3(signature = (namespace, prefix, traceparent = None, tracestate = None))]
+    fn delete_prefix(
+        &self,
+        namespace: &Bound<'_, PyAny>,
+        prefix: &Bound<'_, PyAny>,
+        traceparent: Option<&str>,
+        tracestate: Option<&str>,
+    ) -> PyResult<Pending> {
+        let namespace = text("namespace", namespace)?;
+        let pattern = pattern_of_prefix(&text("prefix", prefix)?);
+        self.pending(|client| {
+            let call = async move { Ok(client.kv(namespace).delete_matching(&pattern).await?) };
+            telemetry::within_headers(traceparent, tracestate, call)
         })
     }
 

@@ -18,8 +18,8 @@ use pyo3::prelude::*;
 use tokio::{sync::watch, time::timeout};
 
 use crate::{
+    decoded::Decoded,
     errors,
-    message::Decoded,
     pending::Pending,
     runtime::{ProcessLocal, ProcessRuntime, locked},
 };

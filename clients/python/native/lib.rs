@@ -5,6 +5,7 @@
 //! interpreter can exit at any time. `meshstore/_native.pyi` has the types.
 
 mod connection;
+mod decoded;
 mod errors;
 mod graph;
 mod lease;

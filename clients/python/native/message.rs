@@ -1,4 +1,4 @@
-//! Converts between protobuf messages and dictionaries, using the proto descriptors, so a new RPC needs no code here.
+//! Encodes dictionaries as protobuf messages, using the proto descriptors, so a new RPC needs no code here.
 //!
 //! Keys are proto field names, and enum values are given by name. `None` is an absent field. Nothing is coerced: a
 //! value of another type is refused with the name of its field.
@@ -10,20 +10,19 @@ use meshstore_api::{
     Error, Result,
     proto::json::{
         descriptors,
-        reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor, ReflectMessage, Value},
+        reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor, Value},
     },
 };
 use prost::Message;
 use pyo3::{
-    IntoPyObjectExt,
     prelude::*,
     types::{PyBool, PyBytes, PyDict, PyInt, PyList, PyString},
 };
 
 use crate::errors::{self, wrong_type};
 
-/// The maximum nesting depth of a request. It stops the conversion of a dictionary that contains itself.
-const MAX_DEPTH: usize = 64;
+/// The maximum nesting depth of a message. It stops the conversion of a dictionary that contains itself.
+pub(crate) const MAX_DEPTH: usize = 64;
 
 /// Maps the short name of each RPC, such as `Storage/Get`, to its path and descriptor.
 static METHODS: LazyLock<HashMap<String, (String, MethodDescriptor)>> = LazyLock::new(|| {
@@ -143,73 +142,4 @@ fn integer<T: TryFrom<i128>>(name: &str, input: &Bound<'_, PyAny>, range: &str) 
     let number = input.extract::<i64>().map(i128::from).or_else(|_| input.extract::<u64>().map(i128::from));
     let in_range = number.ok().and_then(|number| number.try_into().ok());
     in_range.ok_or_else(|| errors::to_exception(Error::invalid(name, "", format!("must be from {range}"))))
-}
-
-/// A message that Python gets as a dictionary with all its fields.
-pub(crate) struct Decoded(DynamicMessage);
-
-impl Decoded {
-    pub(crate) fn new(descriptor: MessageDescriptor, encoded: Bytes) -> Result<Self> {
-        let decoded = DynamicMessage::decode(descriptor, encoded);
-        decoded.map(Self).map_err(|error| Error::Unexpected(format!("the response cannot be read: {error}")))
-    }
-
-    /// Converts a value of the generated message type `name`.
-    pub(crate) fn from_typed(name: &str, message: &impl Message) -> Result<Self> {
-        Self::new(descriptor(name)?, message.encode_to_vec().into())
-    }
-}
-
-impl<'py> IntoPyObject<'py> for Decoded {
-    type Target = PyDict;
-    type Output = Bound<'py, PyDict>;
-    type Error = PyErr;
-
-    fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
-        message_to_python(py, &self.0)
-    }
-}
-
-fn message_to_python<'py>(py: Python<'py>, message: &DynamicMessage) -> PyResult<Bound<'py, PyDict>> {
-    let fields = PyDict::new(py);
-    for field in message.descriptor().fields() {
-        if field.supports_presence() && !message.has_field(&field) {
-            fields.set_item(field.name(), py.None())?;
-        } else {
-            fields.set_item(field.name(), value_to_python(py, &field, &message.get_field(&field))?)?;
-        }
-    }
-    Ok(fields)
-}
-
-fn value_to_python<'py>(py: Python<'py>, field: &FieldDescriptor, value: &Value) -> PyResult<Bound<'py, PyAny>> {
-    match value {
-        Value::Bool(value) => value.into_bound_py_any(py),
-        Value::I32(value) => value.into_bound_py_any(py),
-        Value::I64(value) => value.into_bound_py_any(py),
-        Value::U32(value) => value.into_bound_py_any(py),
-        Value::U64(value) => value.into_bound_py_any(py),
-        Value::F32(value) => value.into_bound_py_any(py),
-        Value::F64(value) => value.into_bound_py_any(py),
-        Value::String(value) => value.into_bound_py_any(py),
-        Value::Bytes(value) => Ok(PyBytes::new(py, value).into_any()),
-        Value::Message(message) => Ok(message_to_python(py, message)?.into_any()),
-        Value::EnumNumber(number) => {
-            match field.kind().as_enum().and_then(|descriptor| descriptor.get_value(*number)) {
-                Some(known) => known.name().into_bound_py_any(py),
-                None => number.into_bound_py_any(py),
-            }
-        }
-        Value::List(items) => {
-            let items: PyResult<Vec<_>> = items.iter().map(|item| value_to_python(py, field, item)).collect();
-            items?.into_bound_py_any(py)
-        }
-        Value::Map(entries) => {
-            let map = PyDict::new(py);
-            for (key, value) in entries {
-                map.set_item(value_to_python(py, field, &key.clone().into())?, value_to_python(py, field, value)?)?;
-            }
-            Ok(map.into_any())
-        }
-    }
 }

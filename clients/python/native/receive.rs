@@ -16,8 +16,8 @@ use meshstore_client::{
 use pyo3::prelude::*;
 
 use crate::{
+    decoded::Decoded,
     errors,
-    message::Decoded,
     pending::Pending,
     runtime::{ProcessLocal, ProcessRuntime, locked},
 };

@@ -6,8 +6,9 @@ use pyo3::prelude::*;
 
 use crate::{
     connection::Connection,
+    decoded::Decoded,
     errors::{self, Failure},
-    message::{self, Decoded},
+    message,
     pending::Pending,
     runtime::ProcessLocal,
 };
@@ -63,7 +64,7 @@ impl Transaction {
         let call = async move {
             let Answers { responses, failure, revision } = transaction.call_all(encoded, commit).await?;
             let responses = outputs.into_iter().zip(responses).map(|(output, response)| Decoded::new(output, response));
-            Ok::<_, Failure>(Outcome(responses.collect::<Result<_, _>>()?, failure, revision))
+            Ok::<_, Failure>(Outcome(responses.collect(), failure, revision))
         };
         Ok(Pending::new(self.0.runtime, telemetry::within_headers(traceparent, tracestate, call)))
     }

@@ -9,19 +9,22 @@ use std::{
 };
 
 use meshstore_api::{Result, proto::v1};
-use meshstore_client::{Event, Watched};
+use meshstore_client::Event;
 use pyo3::prelude::*;
 use tokio::sync::{Mutex as AsyncMutex, watch::Sender};
 
 use crate::{
+    decoded::Decoded,
     errors,
-    message::Decoded,
     pending::Pending,
     runtime::{ProcessLocal, ProcessRuntime, locked},
 };
 
-/// The kind of an event, its revision, and its `WatchChange` messages.
-type PythonEvent = (&'static str, u64, Vec<Decoded>);
+/// How many events that have already arrived one wait takes from the stream.
+const QUEUED_EVENTS: usize = 256;
+
+/// The kind of an event, and its revision and changes as `WatchChanges`.
+type PythonEvent = (&'static str, Decoded);
 
 /// A stream of events.
 #[pyclass(frozen, module = "meshstore._native")]
@@ -81,28 +84,36 @@ impl Watch {
 }
 
 impl Shared {
-    /// Waits for the next event and queues it, unless one is queued already.
+    /// Waits for the next event unless one is queued, and queues it together with those that have already arrived.
     async fn receive(&self) {
         let mut stream = self.stream.lock().await;
         let has_event = !locked(&self.events).is_empty();
-        if let Some(stream) = stream.as_mut().filter(|_| !has_event) {
-            let event = stream.next().await;
+        let Some(stream) = stream.as_mut().filter(|_| !has_event) else { return };
+        for taken in 0..QUEUED_EVENTS {
+            let event = tokio::select! {
+                biased;
+                event = stream.next() => event,
+                () = async {}, if taken > 0 => return,
+            };
+            let has_failed = event.is_err();
             locked(&self.events).push_back(event);
+            if has_failed {
+                return;
+            }
         }
     }
 }
 
 fn to_python_event(event: Event) -> Result<PythonEvent> {
-    let decoded = |changes: Vec<Watched>| -> Result<_> {
-        changes.into_iter().map(|change| Decoded::from_typed("WatchChange", &v1::WatchChange::from(change))).collect()
-    };
-    Ok(match event {
-        Event::Content { revision, records } => ("content", revision, decoded(records)?),
-        Event::Changes { revision, changes, resynced: true } => ("content", revision, decoded(changes)?),
-        Event::Changes { revision, changes, resynced: false } => ("changes", revision, decoded(changes)?),
+    let (kind, revision, changes) = match event {
+        Event::Content { revision, records } => ("content", revision, records),
+        Event::Changes { revision, changes, resynced: true } => ("content", revision, changes),
+        Event::Changes { revision, changes, resynced: false } => ("changes", revision, changes),
         Event::Current { revision } => ("current", revision, Vec::new()),
         Event::Progress { revision } => ("progress", revision, Vec::new()),
         Event::Reset { after, complete: true } => ("resync", after, Vec::new()),
         Event::Reset { after, complete: false } => ("reset", after, Vec::new()),
-    })
+    };
+    let changes = v1::WatchChanges { revision, changes: changes.into_iter().map(Into::into).collect(), more: false };
+    Ok((kind, Decoded::from_typed("WatchChanges", &changes)?))
 }

@@ -40,6 +40,11 @@ def test_values_come_back_as_what_they_are(db, things, values, name):
         assert same(part.get(name), RICH)
 
 
+def test_only_a_whole_string_can_be_marked():
+    text = r'["a\"2026\u002d01-31", "\\", "2026\u002d01-31", {"2026\u002d01-31" : 1}]'
+    assert _json.loads(text) == ['a"2026-01-31', "\\", date(2026, 1, 31), {"2026-01-31": 1}]
+
+
 def test_a_date_of_javascript_is_a_datetime():
     assert _json.loads(r'"2026\u002D01-31T12:00:00.000005Z"') == AT
 

@@ -1,6 +1,8 @@
 import os
 from concurrent.futures import ThreadPoolExecutor
-from datetime import timedelta
+from contextlib import suppress
+from dataclasses import asdict
+from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 
 import pytest
@@ -25,6 +27,27 @@ def test_values(db, values):
     assert values.name in db.namespaces()
     values.clear()
     assert values.count({}) == 0
+
+
+def test_a_prefix_is_deleted_and_nothing_else(db, values):
+    assert values.delete_prefix("a*") == 0
+    for part in range(2):
+        values.put_many({f"a*{part}/{n}": n for n in range(700)})
+    values.put_many({"a": 1, "ab": 2, "b": 3})
+    assert values.delete_prefix("a*") == 1400
+    with pytest.raises(meshstore.InvalidArgument, match="clear"):
+        values.delete_prefix("")
+    with suppress(ZeroDivisionError), db.transaction() as tx:
+        assert tx.namespace(values.name).delete_prefix("a") == 2
+        raise ZeroDivisionError
+    assert values.keys().to_list() == ["a", "ab", "b"]
+
+
+def test_an_entry_is_a_plain_dataclass(values):
+    values.put("k", 1)
+    entry = values.entry("k")
+    assert abs(entry.updated_at - datetime.now(timezone.utc)) < timedelta(hours=1)
+    assert vars(entry) == vars(meshstore.Entry(**asdict(entry)))
 
 
 def test_a_value_has_its_own_time_to_live(values):

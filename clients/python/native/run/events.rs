@@ -14,7 +14,7 @@ use tokio::sync::{Notify, oneshot};
 use tracing::{Dispatch, Level};
 
 use super::Job;
-use crate::{errors, message::Decoded, runtime::locked};
+use crate::{decoded::Decoded, errors, runtime::locked};
 
 pub(super) enum Event {
     /// A message for the handler.

@@ -89,7 +89,7 @@ func (c *Client) keepAlive(life context.Context, id uint64, ttl time.Duration, r
 	leases := pb.NewLeaseClient(c.WithDeadline(clamp(ttl/2, time.Second, defaultDeadline)))
 	for sent := uptime(); ; {
 		var isRenewed bool
-		sent, isRenewed = c.renewals.renewWithOthers(life, leases, id, sent+ttl/3, ttl/6)
+		sent, isRenewed = c.renewals.renewWithOthers(life, leases, id, sent+ttl/3, ttl/3)
 		for !isRenewed {
 			sent = uptime()
 			_, err := leases.KeepAlive(life, &pb.KeepAliveRequest{Ids: []uint64{id}})

@@ -27,7 +27,7 @@ type method struct {
 	// waits is set if the call waits for an event.
 	waits bool
 	// mayRunLong is set if an attempt continues for as long as its node is responsive. A long query would never finish if it kept
-	// being restarted on other nodes.
+	// being restarted on other nodes, and the retry of a slow renewal would only wait behind it.
 	mayRunLong bool
 }
 
@@ -59,7 +59,7 @@ func methodAt(path string) (*method, error) {
 		isTransactional: options.GetTransaction(),
 		waits:           options.GetWaits(),
 		mayRunLong: !leader || options.GetWaits() || descriptor.IsStreamingClient() || writesByFilter[name] ||
-			name == "Transactions/Batch",
+			name == "Transactions/Batch" || name == "Lease/KeepAlive",
 	}
 	methods.Store(path, described)
 	return described, nil

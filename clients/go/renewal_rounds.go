@@ -31,14 +31,14 @@ type renewal struct {
 }
 
 // renewWithOthers waits for the next round, which it starts at the uptime due, and returns the uptime from just before its request. It
-// returns false if the lease is alone, or was not renewed within leeway after it was due.
+// returns false if the lease is alone, or was not renewed within another interval.
 func (r *renewalRounds) renewWithOthers(
-	life context.Context, stub pb.LeaseClient, id uint64, due, leeway time.Duration,
+	life context.Context, stub pb.LeaseClient, id uint64, due, interval time.Duration,
 ) (time.Duration, bool) {
-	lease := &renewal{earliest: due - leeway, renewed: make(chan time.Duration, 1)}
+	lease := &renewal{earliest: due - interval/2, renewed: make(chan time.Duration, 1)}
 	r.enter(id, lease)
 	defer r.leave(id, lease)
-	patience, cancel := context.WithTimeout(life, due+leeway-uptime())
+	patience, cancel := context.WithTimeout(life, due+interval-uptime())
 	defer cancel()
 	start := time.AfterFunc(due-uptime(), func() {
 		round, cancelRound := context.WithCancel(life)

@@ -261,9 +261,8 @@ async fn renew_when_due(client: &Client, id: u64, ttl: Duration, expires_at: Ins
         sleep_until(due_at).await;
         return renew_alone(client, id, ttl, expires_at).await;
     }
-    let leeway = ttl / 6;
-    let mut round = pin!(renew_with_others(client, id, Schedule { earliest: due_at - leeway, due_at, expires_at }));
-    match timeout_at(due_at + leeway, &mut round).await {
+    let mut round = pin!(renew_with_others(client, id, Schedule { earliest: due_at - ttl / 6, due_at, expires_at }));
+    match timeout_at(due_at + ttl / 3, &mut round).await {
         Ok(Some(sent_at)) => Some(sent_at),
         Ok(None) => renew_alone(client, id, ttl, expires_at).await,
         // Either the store is slow, or other leases keep the round in conflict.

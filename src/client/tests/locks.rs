@@ -71,6 +71,18 @@ async fn a_failed_try_acquire_revokes_its_lease() {
     assert_eq!(received(&network), ["grant", "acquire", "revoke"]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_slow_renewal_is_not_retried_while_its_node_is_leader() {
+    let network = Network::with(3, 1);
+    let client = network.client(&[1, 2, 3]).connect().await.unwrap();
+    let lease = client.leases().grant(Duration::from_secs(12)).await.unwrap();
+    network.script(1, [Action::Delay(Duration::from_millis(3_500))]);
+    tokio::time::sleep(Duration::from_millis(7_900)).await;
+    assert_eq!(received(&network), ["grant", "keep alive"]);
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    assert!(!lease.is_lost());
+}
+
 /// While a machine is suspended its timers stop, but leases keep expiring.
 #[tokio::test(start_paused = true)]
 async fn a_lease_that_expired_during_suspension_is_lost() {

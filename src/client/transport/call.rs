@@ -3,9 +3,9 @@
 //! A call has one deadline and as many attempts as fit into it. Each attempt goes to the endpoint that seems best at
 //! that moment, and has a timeout of its own, a part of the deadline, so that a node that is frozen or cut off does not
 //! use up the whole call. A read continues beyond its timeout as long as its node shows that it is alive
-//! (`liveness.rs`): restarted elsewhere, a long query would never end. Two kinds of writes also continue as long as
-//! their node is the leader and has a quorum: a write by filter, which runs a query first, and a large write, which may
-//! have to cross slow links. Other writes take long only if something is wrong, and are retried. The client waits
+//! (`liveness.rs`): restarted elsewhere, a long query would never end. Three kinds of writes also continue as long as
+//! their node is the leader and has a quorum: a write by filter, which runs a query first, a large write, which may
+//! have to cross slow links, and a lease renewal, which may wait for such a write. Other writes are retried. The client waits
 //! between attempts, longer each time, with jitter. Under overload it also stays within a [budget](super::retry_budget).
 //!
 //! What matters about a failed attempt of a write is whether it may have been executed. *Certainly not* (no connection, or a
@@ -91,7 +91,7 @@ pub(crate) struct Call<'a> {
     stale_responses: usize,
     /// The revision that a node must have applied to serve this call.
     min_revision: u64,
-    /// Whether the request is large, or is one of [`WRITES_BY_FILTER`] and does not name the ids of what it changes.
+    /// Whether a healthy leader may take longer than the timeout of an attempt.
     may_be_slow: bool,
     /// Whether a failed attempt may have been executed.
     pub(crate) may_have_applied: bool,
@@ -187,8 +187,9 @@ impl<'a> Call<'a> {
         let selects_by_id = || message.windows(ID_FIELD.len()).any(|part| part == ID_FIELD);
         let is_slow =
             message.len() > limits::MULTIPLEXED_BYTES || (WRITES_BY_FILTER.contains(&path) && !selects_by_id());
-        // A batch may end with a query.
-        self.may_be_slow = is_slow || path == v1::BatchRequest::METHOD.path;
+        // A batch may end with a query. A renewal may wait for large entries, and its retry would only wait behind it.
+        self.may_be_slow =
+            is_slow || [v1::BatchRequest::METHOD.path, v1::KeepAliveRequest::METHOD.path].contains(&path);
         // The node lets a write wait for up to half of the timeout, and it must still commit.
         let send_by = (!is_urgent_call(path)).then(|| Instant::now() + timeout / 5);
         let send = |request, connection: Connection| async move {

@@ -66,7 +66,10 @@ const SUBJECTS = {
     go: GO_STUBS,
   },
   values: {
-    javascript: { types: ['Namespace'] },
+    javascript: {
+      types: ['Namespace'],
+      gaps: { 'every backend would need it; `list` and `deleteMany` do the same': ['deletePrefix'] },
+    },
     python: {
       types: ['Namespace'],
       names: {
@@ -96,7 +99,10 @@ const SUBJECTS = {
     rust: {
       types: ['Storage'],
       names: { getEntry: 'get', tryGet: 'get', getEntries: 'getMany', listPage: 'list', queryPage: 'query' },
-      gaps: { '`Client::watch` watches all kinds of data': ['watch'] },
+      gaps: {
+        '`Client::watch` watches all kinds of data': ['watch'],
+        '`Kv::delete_matching` takes a pattern': ['deletePrefix'],
+      },
     },
     go: GO_STUBS,
   },

@@ -69,7 +69,7 @@ class Pages(Stream[M, T]):
         sized: bool = True,
         first: Fields | None = None,
     ) -> None:
-        """`items` is the field of the response that holds the items, or a function that gets them from it. `read` converts one item.
+        """`items` is the field of the response that holds the items, or a function that gets them. `read` converts one item.
 
         With `flat`, the limit and the cursor are fields of the request, not of its `page`. With `optional`, a list that does not
         exist is empty. `sized` says whether the request has a limit field. `first` holds fields that only the first request has.

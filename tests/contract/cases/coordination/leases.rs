@@ -157,11 +157,18 @@ async fn the_leases_of_a_client_are_renewed_together_and_end_alone(client: &Clie
     revoked.lost().await;
     until_gone(client, dropped).await;
 
-    let mut all = leases.list_all().await.unwrap();
-    all.retain(|lease| held.iter().any(|handle| handle.id() == lease.id && !handle.is_lost()));
-    assert_eq!(all.len(), held.len());
-    let revisions: BTreeSet<u64> = all.iter().map(|lease| lease.mod_revision).collect();
-    assert!(revisions.len() <= 2, "{all:?}");
+    // On a busy machine a round can be so slow that the leases renew themselves alone.
+    let mut attempts = 0..30;
+    loop {
+        let mut all = leases.list_all().await.unwrap();
+        all.retain(|lease| held.iter().any(|handle| handle.id() == lease.id && !handle.is_lost()));
+        assert_eq!(all.len(), held.len());
+        if all.iter().all(|lease| lease.mod_revision == all[0].mod_revision) {
+            break;
+        }
+        assert!(attempts.next().is_some(), "they are never renewed at one revision: {all:?}");
+        tokio::time::sleep(SECOND).await;
+    }
     assert_eq!(leases.show(long.id()).await.unwrap().0.version, 1, "it is not due for a long time");
 }
 

@@ -16,6 +16,7 @@ use meshstore::{
     },
 };
 use meshstore_test_support::processes::until;
+use tonic::transport::Channel;
 
 use crate::cluster::support::fixture;
 
@@ -141,7 +142,10 @@ async fn a_slow_disk_ends_no_presence_whose_renewals_arrive() {
 async fn renewals_joins_and_link_reports_pass_the_writes_that_wait() {
     const PUTS: usize = 48;
     let cluster = fixture::start(1, &[]);
-    let client = cluster.client().with_deadline(Duration::from_secs(120));
+    // Large writes would get a connection of their own, and then fairness between connections would let the others pass.
+    let channel = Channel::from_shared(format!("http://{}", cluster.endpoints()[0])).unwrap().connect_lazy();
+    let builder = Client::builder().endpoints(cluster.endpoints()).connector(move |_| channel.clone());
+    let client = builder.deadline(Duration::from_secs(120)).connect().await.unwrap();
     let presences = square(&client).await;
     cluster.slow_disk("all", Duration::from_millis(500));
     let state = client.state();

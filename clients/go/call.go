@@ -21,8 +21,8 @@ const (
 	firstBackoff           = 20 * time.Millisecond
 	maxBackoff             = time.Second
 	maxRetryAfter          = 5 * time.Second
-	// minWriteTimeout lets an attempt outlast its wait for the log and a lost packet, if that leaves half of the call's time. A write
-	// that times out has an unknown outcome, and its retry adds to the load.
+	// minWriteTimeout is the least timeout of a write's attempt, but at most half of the call's time. It covers the wait for the log
+	// and a lost packet. A write that times out has an unknown outcome, and its retry adds to the load.
 	minWriteTimeout = time.Second
 	// maxReserve is the most of a call's time that is kept for its attempts while it queues in the client.
 	maxReserve        = 2 * time.Second

@@ -20,7 +20,7 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _MILLISECOND = timedelta(milliseconds=1)
 
 
-@lru_cache(maxsize=16)  # Values are often written together, and most only once.
+@lru_cache(maxsize=16)  # The entries of one transaction have the same timestamps.
 def datetime_from_ms(ms: int) -> datetime:
     return _EPOCH + _MILLISECOND * ms
 
@@ -40,7 +40,7 @@ class Entry(Generic[T]):
 
 
 def entry_of(key: str, value: T, version: Fields) -> Entry[T]:
-    # The constructor of a frozen dataclass takes three times as long.
+    # This bypasses the constructor, which is slow in a frozen dataclass.
     entry: Entry[T] = object.__new__(Entry)
     fields = entry.__dict__
     fields["key"] = key

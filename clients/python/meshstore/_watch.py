@@ -150,6 +150,7 @@ class Watch(Handle[M], Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
     def _change(self, revision: int, change: Fields) -> Change[T]:
         if change["topology"] is not None:
             return Change("put", revision, value=self._read(change["topology"]))
+        # One field of a `WatchChange` is set, and each kind of record has the same three fields in this order.
         [record] = filter(None, change.values())
         key, now, before = record.values()
         return Change(

@@ -257,11 +257,13 @@ async fn renew_until_lost(
 /// `None` if the lease has expired.
 async fn renew_when_due(client: &Client, id: u64, ttl: Duration, expires_at: Instant) -> Option<Timestamp> {
     let due_at = expires_at - (ttl - ttl / 3);
+    // A round may call any node, which a pinned client must not.
     if client.pin.is_some() {
         sleep_until(due_at).await;
         return renew_alone(client, id, ttl, expires_at).await;
     }
     let mut round = pin!(renew_with_others(client, id, Schedule { earliest: due_at - ttl / 6, due_at, expires_at }));
+    // This leaves a third of the time to live for a renewal of its own.
     match timeout_at(due_at + ttl / 3, &mut round).await {
         Ok(Some(sent_at)) => Some(sent_at),
         Ok(None) => renew_alone(client, id, ttl, expires_at).await,

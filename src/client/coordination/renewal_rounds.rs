@@ -7,7 +7,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::Mutex,
 };
 
 use futures_util::future::select_all;
@@ -18,7 +18,10 @@ use tokio::{
 };
 
 use super::clock::Timestamp;
-use crate::{Client, transport::endpoints::Preference};
+use crate::{
+    Client,
+    transport::endpoints::{Preference, lock},
+};
 
 /// When a lease is to be renewed.
 #[derive(Clone, Copy)]
@@ -47,18 +50,14 @@ struct Enrolment<'r> {
 
 impl Drop for Enrolment<'_> {
     fn drop(&mut self) {
-        self.rounds.waiting().remove(&self.id);
+        lock(&self.rounds.0).remove(&self.id);
     }
 }
 
 impl RenewalRounds {
-    fn waiting(&self) -> MutexGuard<'_, BTreeMap<u64, Waiting>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes the leases for the round that `id` starts; `None` if another round has taken it already.
     fn take_with(&self, id: u64) -> Option<Vec<(u64, Waiting)>> {
-        let mut waiting = self.waiting();
+        let mut waiting = lock(&self.0);
         let first = waiting.remove_entry(&id)?;
         let now = Instant::now();
         let others = waiting.extract_if(.., |_, lease| lease.earliest <= now);
@@ -70,7 +69,7 @@ impl RenewalRounds {
 pub(super) async fn renew_with_others(client: &Client, id: u64, schedule: Schedule) -> Option<Timestamp> {
     let rounds = &client.shared.renewal_rounds;
     let (renewed, mut outcome) = oneshot::channel();
-    rounds.waiting().insert(id, Waiting { earliest: schedule.earliest, renewed });
+    lock(&rounds.0).insert(id, Waiting { earliest: schedule.earliest, renewed });
     let _enrolment = Enrolment { rounds, id };
     if let Ok(outcome) = timeout_at(schedule.due_at, &mut outcome).await {
         return outcome.ok();

@@ -77,6 +77,7 @@ async fn a_slow_renewal_is_not_retried_while_its_node_is_leader() {
     let client = network.client(&[1, 2, 3]).connect().await.unwrap();
     let lease = client.leases().grant(Duration::from_secs(12)).await.unwrap();
     network.script(1, [Action::Delay(Duration::from_millis(3_500))]);
+    // The clock is paused, so this only advances it: past the slow renewal at 4 s, to just before the next is due.
     tokio::time::sleep(Duration::from_millis(7_900)).await;
     assert_eq!(received(&network), ["grant", "keep alive"]);
     tokio::time::sleep(Duration::from_secs(20)).await;

@@ -49,8 +49,8 @@ use super::{
 use crate::Client;
 
 const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
-/// A write that times out has an unknown outcome, and its retry adds to the load. So an attempt outlasts its wait for the log and a lost
-/// packet, if that leaves half of the call's time.
+/// The least timeout of a write's attempt, but at most half of the call's time. It covers the wait for the log and a lost packet. A write
+/// that times out has an unknown outcome, and its retry adds to the load.
 const MIN_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(5);

@@ -11,6 +11,7 @@ use meshstore::{
     proto::v1::{Attempt, GrantLeaseRequest, RevokeLeaseRequest, lease_client::LeaseClient},
 };
 use meshstore_api::{limits, proto::error_from_status};
+use meshstore_test_support::processes::until;
 
 use super::locks::hold;
 use crate::contract::cases::{SHORT_TTL, assert_missing, cases, invalid_field, leader, session, unique};
@@ -158,17 +159,13 @@ async fn the_leases_of_a_client_are_renewed_together_and_end_alone(client: &Clie
     until_gone(client, dropped).await;
 
     // On a busy machine a round can be so slow that the leases renew themselves alone.
-    let mut attempts = 0..30;
-    loop {
+    until("they are renewed at one revision", async || {
         let mut all = leases.list_all().await.unwrap();
         all.retain(|lease| held.iter().any(|handle| handle.id() == lease.id && !handle.is_lost()));
         assert_eq!(all.len(), held.len());
-        if all.iter().all(|lease| lease.mod_revision == all[0].mod_revision) {
-            break;
-        }
-        assert!(attempts.next().is_some(), "they are never renewed at one revision: {all:?}");
-        tokio::time::sleep(SECOND).await;
-    }
+        all.iter().all(|lease| lease.mod_revision == all[0].mod_revision).then_some(())
+    })
+    .await;
     assert_eq!(leases.show(long.id()).await.unwrap().0.version, 1, "it is not due for a long time");
 }
 

@@ -100,6 +100,9 @@ async fn without_a_login_no_call_reaches_the_keys_but_the_mesh_works() {
     assert_denied(app.native(&nodes).await.kv("etcd").get("secret").await);
     let revoke = app.call::<wire::Done>(path::REVOKE, wire::LeaseRevokeRequest { id: lease }).await;
     assert!(errors::PERMISSION_DENIED.is(&revoke.unwrap_err()));
+    let own = app.lease().await;
+    let (kept, end) = app.keep_alive(&[own, own, own, lease, own]).await;
+    assert!(kept == [(own, 600); 3] && errors::PERMISSION_DENIED.is(&end.unwrap()), "{kept:?}");
     root.native(&nodes).await.kv("etcd").get("secret").await.unwrap();
     root.done(path::AUTH_DISABLE, wire::Empty {}).await;
     anonymous.kv("etcd").get("secret").await.unwrap();

@@ -32,7 +32,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Code, Status, body::Body};
 
 use super::{
-    Messages, Shared, locks, messages, single,
+    Messages, Shared, keep_alives, locks, messages, single,
     watch::{Pieces, pieces},
 };
 use crate::{
@@ -53,8 +53,6 @@ use crate::{
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
 /// The timeout of one keep-alive attempt, so that a frozen leader does not make the lease expire.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How many keep-alives of a stream are in flight at once, and so can share a log entry.
-const CONCURRENT_KEEP_ALIVES: usize = 256;
 /// A client that requires a leader gets the "no leader" error only after this time, which outlasts an election.
 const LEADERLESS_MS: u64 = 3_000;
 /// That error is also withheld during this grace period after startup, while the node may not have heard from the
@@ -179,19 +177,7 @@ impl Caller {
     /// Dispatches a call by its gRPC path. Watches go through [`Self::watch_in_pieces`].
     pub(super) async fn call(&self, path: &str, mut requests: Messages) -> Result<CallResponse, Status> {
         if path == path::KEEP_ALIVE {
-            let caller = self.clone();
-            let keep_alive = move |request: wire::LeaseKeepAliveRequest| {
-                let caller = caller.clone();
-                async move {
-                    let request = request.encode_to_vec().into();
-                    let response = caller.unary(path::KEEP_ALIVE, request, caller.time_allowed, Purpose::Step).await;
-                    response.map(Framed::into_message)
-                }
-            };
-            // Requests are decoded first, so that a waiting keep-alive holds only a lease id.
-            let responses =
-                requests.map(|request| decode(request?)).map_ok(keep_alive).try_buffered(CONCURRENT_KEEP_ALIVES);
-            return Ok(CallResponse::Many(self.with_stream_end(responses.boxed())));
+            return Ok(CallResponse::Many(self.with_stream_end(keep_alives::responses(self.clone(), requests))));
         }
         let request = single(&mut requests).await?;
         match methods::method(path) {
@@ -215,6 +201,12 @@ impl Caller {
     ) -> Result<A, Status> {
         let time = Duration::from_millis(limits::DEADLINE_DEFAULT_MS);
         decode(self.unary(path, request.encode_to_vec().into(), time, Purpose::Step).await?.into_message())
+    }
+
+    /// Renews leases, and tries for as long as the client allows.
+    pub(super) async fn keep_alive(&self, request: &wire::KeepAlives) -> Result<wire::KeptAlive, Status> {
+        let request = request.encode_to_vec().into();
+        decode(self.unary(path::KEEP_ALIVE, request, self.time_allowed, Purpose::Step).await?.into_message())
     }
 
     /// Opens a stream of watches whose messages are small.

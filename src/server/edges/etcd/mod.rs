@@ -9,6 +9,7 @@
 mod caller;
 mod gateway;
 mod json;
+mod keep_alives;
 mod locks;
 mod metrics;
 mod probes;

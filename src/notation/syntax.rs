@@ -1,13 +1,13 @@
 //! Shared by the readers and writers: lazily compiled regular expressions, and functions on raw JSON text, which
 //! preserves the digits of numbers and the order of members.
 
-use std::fmt;
+use std::{borrow::Cow, fmt};
 
 use serde::{
-    Deserializer,
+    Deserialize, Deserializer,
     de::{IgnoredAny, MapAccess, Visitor},
 };
-use serde_json::{Value, value::RawValue};
+use serde_json::value::RawValue;
 
 /// A regular expression that is compiled at its first use.
 #[macro_export]
@@ -38,14 +38,23 @@ pub fn is_json(text: &str) -> bool {
 
 /// A text as a JSON string.
 pub fn quote(text: &str) -> String {
-    Value::from(text).to_string()
+    serde_json::to_string(text).unwrap_or_default()
+}
+
+/// The text of a JSON string. It is borrowed unless it has escapes.
+#[derive(Deserialize)]
+struct Text<'t>(#[serde(borrow)] Cow<'t, str>);
+
+/// The text of a JSON string; `None` for any other JSON, and for a string with a lone surrogate.
+pub(crate) fn unquote(json: &str) -> Option<Cow<'_, str>> {
+    serde_json::from_str(json).ok().map(|Text(text)| text)
 }
 
 /// The names and JSON texts of the members of an object, in their order; `None` for any other text.
-pub fn members(json: &str) -> Option<Vec<(String, &str)>> {
+pub fn members(json: &str) -> Option<Vec<(Cow<'_, str>, &str)>> {
     struct Members;
     impl<'t> Visitor<'t> for Members {
-        type Value = Vec<(String, &'t str)>;
+        type Value = Vec<(Cow<'t, str>, &'t str)>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             f.write_str("an object")
@@ -53,7 +62,7 @@ pub fn members(json: &str) -> Option<Vec<(String, &str)>> {
 
         fn visit_map<A: MapAccess<'t>>(self, mut members: A) -> Result<Self::Value, A::Error> {
             let mut all = Vec::new();
-            while let Some((name, value)) = members.next_entry::<String, &RawValue>()? {
+            while let Some((Text(name), value)) = members.next_entry::<_, &RawValue>()? {
                 all.push((name, value.get()));
             }
             Ok(all)

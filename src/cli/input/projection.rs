@@ -48,8 +48,8 @@ fn parse(argument: &str) -> Result<Projection, Failure> {
     let mut projection = Projection::default();
     for (field, value) in members(&json).ok_or_else(invalid)? {
         match value {
-            "1" | "true" => projection.only.push(field),
-            "0" | "false" => projection.without.push(field),
+            "1" | "true" => projection.only.push(field.into()),
+            "0" | "false" => projection.without.push(field.into()),
             _ => return Err(invalid()),
         }
     }

@@ -5,6 +5,8 @@
 
 use std::borrow::Cow;
 
+use regex::Regex;
+
 use super::{dates, numbers};
 use crate::{
     mongosh,
@@ -34,9 +36,9 @@ fn needs_mark(text: &str) -> bool {
         || object_id(text).is_some()
 }
 
-pub(super) fn mark(text: &str) -> String {
+pub(super) fn mark(text: Cow<'_, str>) -> Cow<'_, str> {
     // `31.01.2026` has only digits and dots, but nothing reads it as a number.
-    if needs_mark(text) && !dates::looks_local(text) { format!("'{text}") } else { text.into() }
+    if needs_mark(&text) && !dates::looks_local(&text) { format!("'{text}").into() } else { text }
 }
 
 pub(super) fn unmark(cell: &str) -> &str {
@@ -45,9 +47,14 @@ pub(super) fn unmark(cell: &str) -> &str {
 
 /// Marks formulas within a cell. A spreadsheet that expects semicolons starts a new cell after each semicolon and line break.
 pub(super) fn mark_inside(cell: &str) -> Cow<'_, str> {
-    pattern!(r#"([;\r\n])('*[ \t"]*[-=+@－＝＋＠])"#).replace_all(cell, "$1'$2")
+    replace_all(pattern!(r#"([;\r\n])('*[ \t"]*[-=+@－＝＋＠])"#), cell, "$1'$2")
 }
 
 pub(super) fn unmark_inside(cell: &str) -> Cow<'_, str> {
-    pattern!(r#"([;\r\n])'('*[ \t"]*[-=+@－＝＋＠])"#).replace_all(cell, "$1$2")
+    replace_all(pattern!(r#"([;\r\n])'('*[ \t"]*[-=+@－＝＋＠])"#), cell, "$1$2")
+}
+
+/// Few cells match, and a search with groups costs much more than one without.
+fn replace_all<'c>(pattern: &Regex, cell: &'c str, replacement: &str) -> Cow<'c, str> {
+    if pattern.is_match(cell) { pattern.replace_all(cell, replacement) } else { cell.into() }
 }

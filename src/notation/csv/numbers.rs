@@ -1,6 +1,6 @@
 //! Numbers as spreadsheets write them: `1234.5`, `1,234.5`, `1.234,5`, `1 234,5`, `1.2E+03`. All digits are kept.
 
-use std::str::FromStr;
+use std::{borrow::Cow, str::FromStr};
 
 use crate::syntax::pattern;
 
@@ -47,9 +47,9 @@ pub(super) fn has_doubtful_exponent(text: &str) -> bool {
 }
 
 /// A JSON value, with a [doubtful](has_doubtful_exponent) exponent spelled so that it is not: `1e+21` for `1e21`.
-pub(super) fn with_plain_exponent(json: &str) -> String {
+pub(super) fn with_plain_exponent(json: &str) -> Cow<'_, str> {
     match json.split_once(['e', 'E']).filter(|_| has_doubtful_exponent(json)) {
-        Some((mantissa, exponent)) => format!("{mantissa}e+{}", exponent.trim_start_matches('+')),
+        Some((mantissa, exponent)) => format!("{mantissa}e+{}", exponent.trim_start_matches('+')).into(),
         None => json.into(),
     }
 }

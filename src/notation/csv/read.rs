@@ -358,24 +358,11 @@ fn nest(mut fields: Vec<Field<'_>>, depth: usize) -> Result<String, &Column> {
     {
         return Ok(field.json);
     }
-    let mut steps = Vec::new();
-    let mut by_step: HashMap<&Step, Vec<Field>> = HashMap::with_capacity(fields.len());
-    for field in fields {
-        let is_like_first =
-            |step: &&Step| steps.first().is_none_or(|first| discriminant(*first) == discriminant(*step));
-        let step = field.column.path.get(depth).filter(is_like_first).ok_or(field.column)?;
-        let inner = by_step.entry(step).or_default();
-        if inner.is_empty() {
-            steps.push(step);
-        }
-        inner.push(field);
-    }
     let mut members = Vec::new();
     let mut elements = BTreeMap::new();
-    for step in steps {
-        let json = nest(by_step.remove(step).unwrap_or_default(), depth + 1)?;
+    for (step, json) in children(fields, depth)? {
         match step {
-            Step::Name(name) => members.push(format!("{}:{json}", quote(name))),
+            Step::Name(name) => members.push([&quote(name), ":", &json].concat()),
             Step::Index(index) => drop(elements.insert(*index, json)),
         }
     }
@@ -383,4 +370,24 @@ fn nest(mut fields: Vec<Field<'_>>, depth: usize) -> Result<String, &Column> {
     // Compass writes null as an empty cell.
     let elements: Vec<&str> = (0..=*last).map(|index| elements.get(&index).map_or("null", String::as_str)).collect();
     Ok(format!("[{}]", elements.join(",")))
+}
+
+/// The distinct steps that the paths of fields take at `depth`, each with the JSON that it leads to. Errors: as for [`nest`].
+fn children(fields: Vec<Field<'_>>, depth: usize) -> Result<Vec<(&Step, String)>, &Column> {
+    let mut steps: Vec<&Step> = Vec::with_capacity(fields.len());
+    for field in &fields {
+        let is_like_first =
+            |step: &&Step| steps.first().is_none_or(|first| discriminant(*first) == discriminant(*step));
+        steps.push(field.column.path.get(depth).filter(is_like_first).ok_or(field.column)?);
+    }
+    // No two columns have the same path, so the steps with which paths end are distinct.
+    if fields.iter().all(|field| field.column.path.len() == depth + 1) {
+        return Ok(steps.into_iter().zip(fields).map(|(step, field)| (step, field.json)).collect());
+    }
+    let mut by_step: HashMap<&Step, Vec<Field>> = HashMap::new();
+    for (step, field) in steps.iter().zip(fields) {
+        by_step.entry(step).or_default().push(field);
+    }
+    let distinct = steps.into_iter().filter_map(|step| by_step.remove_entry(step));
+    distinct.map(|(step, inner)| Ok((step, nest(inner, depth + 1)?))).collect()
 }

@@ -1,6 +1,6 @@
 //! JSON objects as the rows of a table. The header depends on all of them, so the caller goes through them twice.
 
-use std::collections::HashMap;
+use std::{borrow::Cow, collections::HashMap};
 
 use super::{
     escape,
@@ -9,7 +9,7 @@ use super::{
     paths,
     read::MAX_DEPTH,
 };
-use crate::syntax::members;
+use crate::syntax::{members, unquote};
 
 /// The estimated memory of a field, excluding its names, in bytes.
 const FIELD_BYTES: usize = 256;
@@ -68,8 +68,8 @@ impl Writer {
     /// first rows lack keeps its place. Errors: the text is not a JSON object.
     pub fn observe(&mut self, object: &str) -> Result<(), &'static str> {
         let mut new = Vec::new();
-        for (name, json) in members(object).ok_or("a row is not a JSON object")? {
-            if let Some(position) = self.positions.get(&name).copied()
+        for (place, (name, json)) in members(object).ok_or("a row is not a JSON object")?.into_iter().enumerate() {
+            if let Some(position) = self.position(&name, place)
                 && let Some(field) = self.fields.get_mut(position)
             {
                 field.observe(json);
@@ -80,14 +80,22 @@ impl Writer {
                 }
             } else {
                 new.push(self.fields.len());
-                self.positions.insert(name.clone(), self.fields.len());
-                let field = Field::new(name, json, 1);
+                self.positions.insert(name.to_string(), self.fields.len());
+                let field = Field::new(name.into(), json, 1);
                 self.memory_bytes += field.memory_bytes(0);
                 self.fields.push(field);
             }
         }
         self.order.append(&mut new);
         Ok(())
+    }
+
+    /// The position of a field whose member is at `place` in its row. Most rows have their members in the order of the first.
+    fn position(&self, name: &str, place: usize) -> Option<usize> {
+        match self.fields.get(place) {
+            Some(field) if field.name == name => Some(place),
+            _ => self.positions.get(name).copied(),
+        }
     }
 
     fn columns(&self) -> impl Iterator<Item = &Field> {
@@ -107,15 +115,23 @@ impl Writer {
 
     /// The row of an object that was observed.
     pub fn row(&self, object: &str) -> String {
+        let mut values = vec![""; self.fields.len()];
+        for (place, (name, json)) in members(object).into_iter().flatten().enumerate() {
+            if let Some(value) = self.position(&name, place).and_then(|position| values.get_mut(position)) {
+                *value = json;
+            }
+        }
         let mut cells = Vec::with_capacity(self.fields.len());
-        push_cells(&mut self.columns(), object, self.dialect.decimal, &mut cells);
+        for (field, json) in self.order.iter().filter_map(|&at| self.fields.get(at).zip(values.get(at))) {
+            field.push_cells(json, self.dialect.decimal, &mut cells);
+        }
         if !self.marks_empty_texts {
-            cells.iter_mut().filter(|cell| *cell == "'").for_each(String::clear);
+            cells.iter_mut().filter(|cell| *cell == "'").for_each(|cell| *cell = Cow::default());
         }
         match cells.as_slice() {
             // In a single column a decimal comma would be mistaken for the separator.
             [only] if only.contains(',') && !only.starts_with('"') => format!("\"{only}\""),
-            _ => cells.join(&self.dialect.separator.to_string()),
+            _ => cells.join(self.dialect.separator.encode_utf8(&mut [0; 4])),
         }
     }
 }
@@ -127,7 +143,7 @@ impl Field {
         if depth == MAX_DEPTH || !has_plain_names {
             inner.clear();
         }
-        let inner = inner.into_iter().map(|(name, json)| Self::new(name, json, depth + 1)).collect();
+        let inner = inner.into_iter().map(|(name, json)| Self::new(name.into(), json, depth + 1)).collect();
         Self { name, inner, has_literals: is_literal(json) }
     }
 
@@ -153,20 +169,31 @@ impl Field {
     fn titles(&self, parent: &[String]) -> Vec<String> {
         let path = [parent, std::slice::from_ref(&self.name)].concat();
         match self.inner.is_empty() {
-            true => vec![text_cell(&escape::mark(&paths::join_path(&path)))],
+            true => vec![text_cell(escape::mark(paths::join_path(&path).into())).into()],
             false => self.inner.iter().flat_map(|field| field.titles(&path)).collect(),
         }
     }
 
-    fn cell(&self, json: &str, decimal: DecimalMark) -> String {
+    /// Adds the cells of a value. An empty `json` is a missing one.
+    fn push_cells<'j>(&self, json: &'j str, decimal: DecimalMark, cells: &mut Vec<Cow<'j, str>>) {
+        if self.inner.is_empty() {
+            return cells.push(self.cell(json, decimal));
+        }
+        let mut values = members(json).into_iter().flatten().map(|(_, json)| json);
+        for field in &self.inner {
+            field.push_cells(values.next().unwrap_or_default(), decimal, cells);
+        }
+    }
+
+    fn cell<'j>(&self, json: &'j str, decimal: DecimalMark) -> Cow<'j, str> {
         match json.chars().next() {
             Some('"') => {
                 // A lone surrogate cannot be encoded in UTF-8, so such a string keeps its escapes.
-                let text: String = serde_json::from_str(json).unwrap_or_else(|_| json.into());
-                text_cell(&if self.has_literals { format!("'{text}") } else { escape::mark(&text) })
+                let text = unquote(json).unwrap_or(json.into());
+                text_cell(if self.has_literals { format!("'{text}").into() } else { escape::mark(text) })
             }
-            Some('[' | '{') => text_cell(json),
-            _ if decimal == DecimalMark::Comma => numbers::with_plain_exponent(json).replace('.', ","),
+            Some('[' | '{') => text_cell(json.into()),
+            _ if decimal == DecimalMark::Comma => numbers::with_plain_exponent(json).replace('.', ",").into(),
             _ => numbers::with_plain_exponent(json),
         }
     }
@@ -176,19 +203,11 @@ fn is_literal(json: &str) -> bool {
     json != "null" && !json.starts_with('"')
 }
 
-fn push_cells(fields: &mut dyn Iterator<Item = &Field>, object: &str, decimal: DecimalMark, cells: &mut Vec<String>) {
-    let values: HashMap<String, &str> = members(object).into_iter().flatten().collect();
-    for field in fields {
-        let json = values.get(&field.name).copied().unwrap_or_default();
-        match field.inner.is_empty() {
-            true => cells.push(field.cell(json, decimal)),
-            false => push_cells(&mut field.inner.iter(), json, decimal, cells),
-        }
+fn text_cell(mut text: Cow<'_, str>) -> Cow<'_, str> {
+    if let Cow::Owned(marked) = escape::mark_inside(&text) {
+        text = marked.into();
     }
-}
-
-fn text_cell(text: &str) -> String {
-    let text = escape::mark_inside(text);
-    let needs_quotes = text.contains(SEPARATORS) || text.contains(['"', '\r', '\n']) || text.trim() != text;
-    if needs_quotes { format!("\"{}\"", text.replace('"', "\"\"")) } else { text.into() }
+    let is_special = |byte: u8| SEPARATORS.contains(&byte.into()) || matches!(byte, b'"' | b'\r' | b'\n');
+    let needs_quotes = text.bytes().any(is_special) || text.trim() != text;
+    if needs_quotes { format!("\"{}\"", text.replace('"', "\"\"")).into() } else { text }
 }

@@ -1,5 +1,7 @@
 //! Deserializes and serializes JSON. The wording of parse errors is in `json_errors.rs`, and re-exported here.
 
+use std::borrow::Cow;
+
 use serde::{Serialize, de::DeserializeOwned};
 
 pub use super::json_errors::{
@@ -30,8 +32,8 @@ pub fn written(item: &impl Serialize) -> Result<String> {
 }
 
 /// Puts a JSON text on one line. This is safe, because strings contain line breaks only in the escaped form `\n`.
-pub fn one_line(text: &str) -> String {
-    text.replace(['\n', '\r'], " ")
+pub fn one_line(text: &str) -> Cow<'_, str> {
+    if text.contains('\n') || text.contains('\r') { text.replace(['\n', '\r'], " ").into() } else { text.into() }
 }
 
 #[cfg(test)]

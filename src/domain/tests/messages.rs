@@ -78,7 +78,7 @@ pub(super) fn write(store: &mut Store, write: Write) -> Result<bool> {
 }
 
 /// Runs the sweep until it rests. Returns the number of transactions that it proposed.
-fn sweep(store: &mut Store, sweep: &mut impl Sweep) -> usize {
+pub(crate) fn sweep(store: &mut Store, sweep: &mut impl Sweep) -> usize {
     let mut proposed = 0;
     for _ in 0..100_000 {
         let context =

@@ -7,6 +7,7 @@ use meshstore_api::{
     model::{
         Principal,
         document::{Declaration, DocumentQuery, IndexSpec, Modification, NewDocument},
+        keyspace,
         query::{Access, Explanation, SortField},
         transaction::Compare,
     },
@@ -15,12 +16,12 @@ use meshstore_core::{
     View,
     transaction_view::{ReadLimits, Reads, SharedReads, TransactionView},
 };
-use meshstore_domain::documents::{access::Actor, collection, read, write as change};
+use meshstore_domain::documents::{access::Actor, collection, index, read, write as change};
 use meshstore_test_support::state_machine::Store;
 use proptest::{prelude::*, sample::select, strategy::ValueTree, test_runner::TestRunner};
 use serde_json::{Value as Json, json};
 
-use crate::messages::{view, write};
+use crate::messages::{sweep, view, write};
 
 const INDEXED: &str = "indexed";
 /// The same documents, without indexes.
@@ -44,13 +45,17 @@ fn document(n: u32, count: u32) -> NewDocument {
     NewDocument { json: json.to_string(), id: format!("{n:05}") }
 }
 
-fn filled(count: u32) -> Store {
+fn index_specs() -> Vec<IndexSpec> {
     let mut indexes = ["group", "n", "m", "tags", "rare"].map(IndexSpec::ascending).to_vec();
     indexes.push(IndexSpec { unique: true, ..IndexSpec::ascending("email") });
     indexes.push(IndexSpec::of([SortField::ascending("half"), SortField::descending("m")]));
+    indexes
+}
+
+fn filled(count: u32) -> Store {
     let mut store = Store::new();
     let documents: Vec<NewDocument> = (0..count).map(|n| document(n, count)).collect();
-    for (name, indexes) in [(INDEXED, indexes), (PLAIN, vec![])] {
+    for (name, indexes) in [(INDEXED, index_specs()), (PLAIN, vec![])] {
         let declaration = Declaration { indexes: Some(indexes), ..Declaration::default() };
         let declaring = collection::declare_collection(&view(&store), &shop(), name, &declaration, true).unwrap().0;
         write(&mut store, declaring.unwrap()).unwrap();
@@ -178,6 +183,27 @@ fn a_query_reads_little_more_than_it_returns() {
     assert!(pages.iter().skip(1).all(|page| page.keys_examined <= 101), "{pages:?}");
     let after_id = find(&view, INDEXED, &json!({ "group": 7, "_id": { "$gt": "04900" } }), &[], 100).1.remove(0);
     assert_eq!((after_id.returned, after_id.keys_examined), (1, 1));
+}
+
+#[test]
+fn an_index_is_built_in_few_steps_that_write_to_no_other_index() {
+    let mut store = filled(2_560);
+    let indexes = |store: &Store| -> Vec<_> {
+        let scopes = store.state.meta().scopes.iter();
+        let indexes = scopes.filter(|(id, _)| [keyspace::ENTRIES, keyspace::UNIQUE].contains(&id.keyspace));
+        indexes.map(|(id, scope)| (*id, scope.account.count, scope.account.last_revision)).collect()
+    };
+    let before = indexes(&store);
+    let mut specs = index_specs();
+    specs.push(IndexSpec::ascending("unindexed"));
+    let declaration = Declaration { indexes: Some(specs), ..Declaration::default() };
+    let declaring = collection::declare_collection(&view(&store), &shop(), INDEXED, &declaration, true).unwrap().0;
+    write(&mut store, declaring.unwrap()).unwrap();
+
+    let steps = sweep(&mut store, &mut index::Build::default());
+    assert!(steps <= 11, "{steps}");
+    let changed = indexes(&store).into_iter().filter(|index| !before.contains(index));
+    assert_eq!(changed.map(|(_, count, _)| count).collect::<Vec<_>>(), [2_560]);
 }
 
 #[test]

@@ -58,27 +58,40 @@ func collect[T any](limit int, fetch func(*pb.PageRequest) (items []T, nextCurso
 	if limit < 0 {
 		return nil, invalid("limit", "must not be negative, is %d", limit)
 	}
-	var all []T
+	var pages [][]T
+	count := 0
 	cursor := ""
 	for attempt := 1; ; {
 		page := &pb.PageRequest{Limit: pageLimit, Cursor: cursor}
-		if missing := limit - len(all); limit > 0 && missing < pageLimit {
+		if missing := limit - count; limit > 0 && missing < pageLimit {
 			page.Limit = uint32(missing)
 		}
 		items, next, err := fetch(page)
 		if errors.Is(err, ErrViewTooOld) && attempt < listAttempts {
-			all, cursor = nil, ""
+			pages, count, cursor = nil, 0, ""
 			attempt++
 			continue
 		}
 		if err != nil {
 			return nil, err
 		}
-		all, cursor = append(all, items...), next
-		if cursor == "" || limit > 0 && len(all) >= limit {
-			return all, nil
+		pages, count, cursor = append(pages, items), count+len(items), next
+		if cursor == "" || limit > 0 && count >= limit {
+			return concat(pages, count), nil
 		}
 	}
+}
+
+// concat joins pages with count items in all. It allocates once, and returns nil if there are none.
+func concat[T any](pages [][]T, count int) []T {
+	if count == 0 {
+		return nil
+	}
+	all := make([]T, 0, count)
+	for _, page := range pages {
+		all = append(all, page...)
+	}
+	return all
 }
 
 func convertAll[From, To any](items []From, convert func(From) To) []To {

@@ -360,7 +360,7 @@ class Collection(Handle[M], Generic[M, T]):
         return int((await self._call("DeleteDocuments", **request))["deleted"])
 
     def _document_of(self, response: Fields) -> T:
-        return Decoder(self._model, response["typed_fields"]).document(response["document"])
+        return Decoder(self._model, response["typed_fields"]).loads(response["document"]["json"])
 
 
 class _DocumentWatch(Watch[M, T]):
@@ -369,7 +369,7 @@ class _DocumentWatch(Watch[M, T]):
     def __init__(self, link: Link[M], query: Fields, decoder: Decoder[T], *, after: int | None, current: bool) -> None:
         self._collection = {"service": query["service"], "collection": query["collection"]}
         self._decoder = decoder
-        super().__init__(link, {"documents": query}, decoder.document, after=after, current=current)
+        super().__init__(link, {"documents": query}, decoder.loads, after=after, current=current)
 
     async def _start(self) -> _native.Watch:
         if self._stream is None:

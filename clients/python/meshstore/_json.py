@@ -15,6 +15,7 @@ import functools
 import json
 import math
 import re
+import sys
 from collections.abc import Mapping
 from datetime import date, datetime, timezone
 from decimal import Decimal
@@ -27,7 +28,6 @@ from . import _models
 from .errors import InvalidArgument, UnsupportedType, invalid, wrong_type
 
 _HYPHEN = r"\u002d"
-_HYPHEN_OF_JAVASCRIPT = r"\u002D"
 _EXPONENT = "E-0"
 _MAX_DIGITS = 1000
 # A float keeps every number of 15 significant digits, some of 16 or 17, and never needs more.
@@ -37,8 +37,11 @@ _PATTERN_OPTIONS = {re.IGNORECASE: "i", re.MULTILINE: "m", re.DOTALL: "s", re.VE
 _STORABLE = (
     "dict, list, tuple, str, int, float, bool, None, datetime, date, Decimal, UUID, Enum, a dataclass or a model"
 )
-# A marked string that is not a key. A quote after a backslash never begins a string, and no digit follows one that ends a string.
-_MARKED = re.compile(r'"(?<!\\")([0-9a-f]{4,8}\\u002[dD][0-9a-fTZ:.-]{5,27})"(?!\s*:)')
+# A marked string that is not a key, from its hyphen on: a pattern that begins with a literal is found much faster. A quote after a
+# backslash never begins a string, and no digit follows one that ends a string.
+_MARKED = re.compile(
+    r'\\u002[dD](?:(?<=(?<!\\)"[0-9a-f]{4}.{6})|(?<=(?<!\\)"[0-9a-f]{8}.{6}))([0-9a-fTZ:.-]{5,27})"(?!\s*:)'
+)
 _TIME = re.compile(r"(\d{4}-\d\d-\d\d)[Tt ](\d\d:\d\d:\d\d)(?:\.(\d+))?(?:[Zz]|([+-]\d\d:\d\d))")
 
 
@@ -208,12 +211,18 @@ _WRITERS: dict[type, Callable[[Any], str]] = {
 
 def loads(text: str, parse_float: Callable[[str], object] | None = None) -> Any:
     """Reads JSON. `parse_float` replaces the choice between float and Decimal."""
-    if _HYPHEN not in text and _HYPHEN_OF_JAVASCRIPT not in text:
+    *parts, end = _MARKED.split(text)
+    if not parts:
         return _decoder(parse_float or number).decode(text)
     # The parser does not expose escapes, so each marked string is replaced by NaN, which JSON cannot contain otherwise.
-    parts = _MARKED.split(text)
-    marked = map(_parse_marked, parts[1::2])
-    return json.loads("NaN".join(parts[::2]), parse_float=parse_float or number, parse_constant=lambda _: next(marked))
+    unmarked = []
+    marked = []
+    for part, after_hyphen in zip(parts[::2], parts[1::2]):
+        before, _, before_hyphen = part.rpartition('"')
+        unmarked.append(before)
+        marked.append(_parse_marked(f"{before_hyphen}-{after_hyphen}"))
+    next_marked = functools.partial(next, iter(marked))
+    return json.loads("NaN".join([*unmarked, end]), parse_float=parse_float or number, parse_constant=next_marked)
 
 
 @functools.cache
@@ -233,12 +242,11 @@ def number(text: str) -> float | Decimal:
     return rounded if fits else exact
 
 
-def _parse_marked(escaped: str) -> object:
-    text = escaped.replace(_HYPHEN, "-").replace(_HYPHEN_OF_JAVASCRIPT, "-")
+def _parse_marked(text: str) -> object:
     try:
         if len(text) == len("2026-01-31"):
             return date.fromisoformat(text)
-        return read_datetime(text) if text.endswith("Z") else UUID(text)
+        return _read_marked_datetime(text) if text.endswith("Z") else UUID(text)
     except ValueError:
         return text
 
@@ -250,3 +258,6 @@ def read_datetime(text: str) -> datetime:
         raise ValueError("not a time with its zone")
     day, time, fraction, offset = parts.groups("")
     return datetime.fromisoformat(f"{day}T{time}.{fraction[:6]:0<6}{offset or '+00:00'}")
+
+
+_read_marked_datetime = datetime.fromisoformat if sys.version_info >= (3, 11) else read_datetime

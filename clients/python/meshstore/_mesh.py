@@ -95,9 +95,8 @@ class Records(Handle[M], Generic[M, T, W]):
         self, key: str | None = None, *, prefix: str | None = None, after: int | None = None, current: bool = False
     ) -> Watch[M, T]:
         """Watches changes from now on or `after` a revision. With `current`, the current state is delivered first."""
-        return Watch(
-            self._link, {self._table.watch: watch_keys(key, prefix)}, self._value, after=after, current=current
-        )
+        target = {self._table.watch: watch_keys(key, prefix)}
+        return Watch(self._link, target, self._table.read, after=after, current=current)
 
     async def _call_for_key(self, verb: str, key: str) -> Fields | None:
         return await self._link.call_if_found(f"Mesh/{verb}{self._table.noun}", {self._table.key: key})
@@ -113,7 +112,8 @@ class Records(Handle[M], Generic[M, T, W]):
         return value
 
     def _entry(self, record: Fields) -> Entry[T]:
-        return entry_of(record[self._table.key], self._value(record), record["version"])
+        table = self._table
+        return entry_of(record[table.key], table.read(record[table.value]), record["version"])
 
 
 class ListedRecords(Records[M, T, W]):

@@ -25,7 +25,7 @@ def datetime_from_ms(ms: int) -> datetime:
     return _EPOCH + _MILLISECOND * ms
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, init=False)
 class Entry(Generic[T]):
     """A stored value, and when it was written."""
 
@@ -38,18 +38,23 @@ class Entry(Generic[T]):
     created_at: datetime
     updated_at: datetime
 
+    def __init__(
+        self, key: str, value: T, revision: int, version: int, created_at: datetime, updated_at: datetime
+    ) -> None:
+        # The constructor that a frozen dataclass generates takes several times as long.
+        fields = self.__dict__
+        fields["key"] = key
+        fields["value"] = value
+        fields["revision"] = revision
+        fields["version"] = version
+        fields["created_at"] = created_at
+        fields["updated_at"] = updated_at
+
 
 def entry_of(key: str, value: T, version: Fields) -> Entry[T]:
-    # This bypasses the constructor, which is slow in a frozen dataclass.
-    entry: Entry[T] = object.__new__(Entry)
-    fields = entry.__dict__
-    fields["key"] = key
-    fields["value"] = value
-    fields["revision"] = version["mod_revision"] if "mod_revision" in version else version["revision"]
-    fields["version"] = version["version"]
-    fields["created_at"] = datetime_from_ms(version["created_at_ms"])
-    fields["updated_at"] = datetime_from_ms(version["updated_at_ms"])
-    return entry
+    revision = version["mod_revision"] if "mod_revision" in version else version["revision"]
+    created_at = datetime_from_ms(version["created_at_ms"])
+    return Entry(key, value, revision, version["version"], created_at, datetime_from_ms(version["updated_at_ms"]))
 
 
 class Pages(Stream[M, T]):

@@ -39,9 +39,6 @@ class Decoder(Generic[T]):
     def use_types_of(self, response: Fields) -> None:
         self._typed_fields = response["typed_fields"]
 
-    def document(self, document: Fields) -> T:
-        return self.loads(document["json"])
-
     def loads(self, text: str) -> T:
         return self.read(self._parse(text))
 

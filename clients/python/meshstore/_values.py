@@ -173,7 +173,7 @@ class Namespace(Handle[M]):
     ) -> Watch[M, Any]:
         """Watches changes from now on or `after` a revision. With `current`, the current state is delivered first."""
         target = {"values": {"namespace": self.name, "keys": watch_keys(key, prefix)}}
-        return Watch(self._link, target, _value, after=after, current=current)
+        return Watch(self._link, target, _watched_value, after=after, current=current)
 
     def __repr__(self) -> str:
         return f"<Namespace {self.name!r}>"
@@ -188,6 +188,10 @@ def _encode_value(name: str, value: object) -> Fields:
 def _value(entry: Fields) -> Any:
     value = entry["value"]
     return value["data"] if value["json"] is None else _json.loads(value["json"])
+
+
+def _watched_value(value: bytes | str) -> Any:
+    return value if isinstance(value, bytes) else _json.loads(value)
 
 
 def _entry(entry: Fields) -> Entry[Any]:

@@ -7,7 +7,6 @@ from collections import deque
 from collections.abc import Generator
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
 from typing import Any, Callable, Generic, Literal, TypeVar
 
 from . import _native
@@ -18,8 +17,12 @@ from .errors import Closed, invalid
 
 T = TypeVar("T")
 
+_Kind = Literal["put", "delete", "current", "clear", "reset"]
+# The fields of a `Change`, with its values still encoded.
+_RawChange = tuple[_Kind, int, str, Any, Any]
 
-@dataclass(frozen=True)
+
+@dataclass(frozen=True, init=False)
 class Change(Generic[T]):
     """A change to one record, or a stream marker, which has no key.
 
@@ -37,6 +40,17 @@ class Change(Generic[T]):
     previous: T | None = None
     """None if the record is new, or its previous value is not known."""
 
+    def __init__(
+        self, kind: _Kind, revision: int, key: str = "", value: T | None = None, previous: T | None = None
+    ) -> None:
+        # The constructor that a frozen dataclass generates takes several times as long.
+        fields = self.__dict__
+        fields["kind"] = kind
+        fields["revision"] = revision
+        fields["key"] = key
+        fields["value"] = value
+        fields["previous"] = previous
+
 
 def watch_keys(key: str | None, prefix: str | None) -> Fields:
     """The `WatchKeys` for the arguments of a watch."""
@@ -52,8 +66,9 @@ class Watch(Handle[M], Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
     """
 
     def __init__(
-        self, link: Link[M], target: Fields, read: Callable[[Fields], T], *, after: int | None, current: bool
+        self, link: Link[M], target: Fields, read: Callable[[Any], T], *, after: int | None, current: bool
     ) -> None:
+        """`read` decodes a value: bytes, the text of JSON, or the fields of a message or of a change of the topology."""
         if current and after is not None:
             raise invalid("after", "cannot be combined with current")
         super().__init__(link)
@@ -61,7 +76,7 @@ class Watch(Handle[M], Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
         self._request = {**target, "after_revision": after, "current": current or None}
         self._stream: _native.Watch | None = None
         self._closed = False
-        self._changes: deque[Callable[[], Change[T]]] = deque()
+        self._changes: deque[_RawChange] = deque()
         # The revision to resume after: `_revision` while `_changes` is not empty, and `_next_revision` once it is drained.
         self._revision = self._next_revision = after
         if isinstance(self._mode, Blocking):
@@ -80,8 +95,10 @@ class Watch(Handle[M], Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
             await self._receive(wait_ms)
         if self._closed or not self._changes:
             return None
-        decode_change = self._changes.popleft()
-        return decode_change()
+        # Values are decoded only now, so that a `Misfit` in one change does not discard the others.
+        kind, revision, key, now, before = self._changes.popleft()
+        value = None if now is None else self._read(now)
+        return Change(kind, revision, key, value, None if before is None else self._read(before))
 
     def close(self) -> None:
         """Ends the watch, and every loop over it. Any thread may call it."""
@@ -131,32 +148,12 @@ class Watch(Handle[M], Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
             await self._mode.wait(stream.ready(max(left_ms, 0)))
             has_waited = True
 
-    def _unpack(self, kind: str, event: Fields) -> None:
-        revision = event["revision"]
+    def _unpack(self, kind: str, revision: int, changes: list[_RawChange]) -> None:
         self._revision = self._next_revision
         if kind in ("changes", "current", "progress"):
             self._next_revision = revision
         if kind == "current" and self._request["current"]:
-            self._changes.append(partial(Change, "current", revision))
+            self._changes.append(("current", revision, "", None, None))
         if kind == "reset":
-            self._changes.append(partial(Change, "reset", revision))
-        for change in event["changes"]:
-            if change["namespace"] is None:
-                # Decode lazily, so that a `Misfit` in one change does not discard the others.
-                self._changes.append(partial(self._change, revision, change))
-            elif change["namespace"]["kind"] != "CREATED":
-                self._changes.append(partial(Change, "clear", revision))
-
-    def _change(self, revision: int, change: Fields) -> Change[T]:
-        if change["topology"] is not None:
-            return Change("put", revision, value=self._read(change["topology"]))
-        # One field of a `WatchChange` is set, and each kind of record has the same three fields in this order.
-        [record] = filter(None, change.values())
-        key, now, before = record.values()
-        return Change(
-            kind="delete" if now is None else "put",
-            revision=revision,
-            key=key,
-            value=None if now is None else self._read(now),
-            previous=None if before is None else self._read(before),
-        )
+            self._changes.append(("reset", revision, "", None, None))
+        self._changes.extend(changes)

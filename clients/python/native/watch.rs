@@ -9,7 +9,7 @@ use std::{
 };
 
 use meshstore_api::{Result, proto::v1};
-use meshstore_client::Event;
+use meshstore_client::{Changed, Event, NamespaceEvent, Value, Watched};
 use pyo3::prelude::*;
 use tokio::sync::{Mutex as AsyncMutex, watch::Sender};
 
@@ -23,8 +23,20 @@ use crate::{
 /// How many events that have already arrived one wait takes from the stream.
 const QUEUED_EVENTS: usize = 256;
 
-/// The kind of an event, and its revision and changes as `WatchChanges`.
-type PythonEvent = (&'static str, Decoded);
+/// The kind of an event, its revision, and its changes.
+type PythonEvent = (&'static str, u64, Vec<PythonChange>);
+
+/// The fields of Python's `Change`: kind, revision, key, value and previous value.
+#[derive(IntoPyObject)]
+struct PythonChange(&'static str, u64, String, Option<RawValue>, Option<RawValue>);
+
+/// A value, which Python decodes when its change is taken.
+#[derive(IntoPyObject)]
+enum RawValue {
+    Json(String),
+    Bytes(Vec<u8>),
+    Fields(Decoded),
+}
 
 /// A stream of events.
 #[pyclass(frozen, module = "meshstore._native")]
@@ -114,6 +126,50 @@ fn to_python_event(event: Event) -> Result<PythonEvent> {
         Event::Reset { after, complete: true } => ("resync", after, Vec::new()),
         Event::Reset { after, complete: false } => ("reset", after, Vec::new()),
     };
-    let changes = v1::WatchChanges { revision, changes: changes.into_iter().map(Into::into).collect(), more: false };
-    Ok((kind, Decoded::from_typed("WatchChanges", &changes)?))
+    let changes = changes.into_iter().filter_map(|change| to_python_change(revision, change).transpose());
+    Ok((kind, revision, changes.collect::<Result<_>>()?))
+}
+
+/// `None` for a change that Python does not report.
+fn to_python_change(revision: u64, change: Watched) -> Result<Option<PythonChange>> {
+    let (key, [now, before]) = match change {
+        Watched::Value { key, now, before } => (key, [now, before].map(|entry| Some(entry?.value.into()))),
+        Watched::Document { id, now, before } => (id, [now, before].map(|found| Some(RawValue::Json(found?.json)))),
+        Watched::State(Changed { key, now, before }) => {
+            (key, [now, before].map(|stored| Some(RawValue::Bytes(stored?.value.into()))))
+        }
+        Watched::NodeState(changed) | Watched::Route(changed) | Watched::Config(changed) => {
+            (changed.key, [changed.now, changed.before].map(|stored| Some(RawValue::Json(stored?.value))))
+        }
+        Watched::Message(Changed { key, now, before }) => {
+            let fields = |stored| RawValue::fields("GetMessageResponse", &v1::GetMessageResponse::from(stored));
+            (key, [now.map(fields).transpose()?, before.map(fields).transpose()?])
+        }
+        Watched::Topology(entry) => {
+            (String::new(), [Some(RawValue::fields("HistoryEntry", &v1::HistoryEntry::from(entry))?), None])
+        }
+        Watched::Namespace(NamespaceEvent::Cleared | NamespaceEvent::Deleted) => {
+            return Ok(Some(PythonChange("clear", revision, String::new(), None, None)));
+        }
+        Watched::Namespace(NamespaceEvent::Created) | Watched::Attributes { .. } | Watched::Graph(_) => {
+            return Ok(None);
+        }
+    };
+    let kind = if now.is_some() { "put" } else { "delete" };
+    Ok(Some(PythonChange(kind, revision, key, now, before)))
+}
+
+impl RawValue {
+    fn fields(name: &str, message: &impl prost::Message) -> Result<Self> {
+        Decoded::from_typed(name, message).map(Self::Fields)
+    }
+}
+
+impl From<Value> for RawValue {
+    fn from(value: Value) -> Self {
+        match value {
+            Value::Json(text) => Self::Json(text),
+            Value::Bytes(bytes) => Self::Bytes(bytes.into()),
+        }
+    }
 }

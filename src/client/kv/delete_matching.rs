@@ -3,7 +3,10 @@
 //! The keys are listed first, and then deleted in batches, each at one revision. Keys that are created in the meantime
 //! may remain; a second call deletes them.
 
-use meshstore_api::{Error, Result, limits, model::glob::Glob};
+use meshstore_api::{
+    Error, Result, limits,
+    model::{glob::Glob, kind},
+};
 
 use super::Kv;
 use crate::{Change, Client, Config, Page, ReadMode, RecordId, State, Transaction, pages};
@@ -43,7 +46,11 @@ impl Kv {
         }
         let mut deleted = 0;
         for part in keys.chunks(limits::CHANGES) {
-            let results = self.delete_many(part.to_vec()).await?;
+            let results = match self.delete_many(part.to_vec()).await {
+                // The other values were deleted with their namespace.
+                Err(Error::NotFound { kind: kind::NAMESPACE, .. }) if deleted > 0 => break,
+                results => results?,
+            };
             deleted += results.iter().filter(|(_, deleted)| *deleted).count() as u64;
         }
         Ok(deleted)

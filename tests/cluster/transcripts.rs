@@ -1,11 +1,11 @@
-//! Runs every command that the tutorial, `tests/transcripts/*.md` and `docs/guides/http.md` show, on a new cluster for each page,
+//! Runs every command that the tutorials, `tests/transcripts/*.md` and `docs/guides/http.md` show, on a new cluster for each page,
 //! and compares the output with the page.
 //!
 //! In a `console` block, a line that begins with `$ ` is given to a shell (`> ` continues it). The lines after it are the
 //! expected output of stdout and stderr, and `(exit code N)` if it fails. Values that differ from run to run are replaced by
 //! words in capitals. Comments control the cluster: `<!-- nodes: 3 -->` sets the number of nodes, `<!-- stop -->` stops them,
 //! `<!-- backups -->` gives them a backup location, and `<!-- scripts/cluster -->` or `<!-- meshstore dev -->` leaves
-//! starting them to the page.
+//! starting them to the page. Each command has a new shell; with `<!-- one shell -->` it inherits the variables of the last.
 //!
 //! After changing the output of a command, run the test with `MESHSTORE_NEW_TRANSCRIPTS=1` to update the pages, and review the
 //! diff.
@@ -21,6 +21,7 @@ use std::{
 use meshstore_test_support::{
     has_program,
     processes::{Cluster, Settings, binary},
+    profile_directory, skip,
 };
 use regex::Regex;
 
@@ -63,12 +64,19 @@ const DIFFERENT: [(&str, &str); 33] = [
     (r"\d+ operations sealed by \d+ seals, \d+ not", "N operations sealed by N seals, N not"),
 ];
 
+/// Has a shell read the exported variables of the last one, and save its own.
+const KEEP_VARIABLES: &str = "[ ! -f .variables ] || . ./.variables; trap 'export -p > .variables' EXIT";
+
+fn in_repository(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
+}
+
 fn transcripts() -> Vec<PathBuf> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/transcripts");
-    let mut found: Vec<_> = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let mut found: Vec<_> =
+        fs::read_dir(in_repository("tests/transcripts")).unwrap().map(|entry| entry.unwrap().path()).collect();
     found.sort();
     if has_program("curl") {
-        found.push(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/guides/http.md"));
+        found.push(in_repository("docs/guides/http.md"));
     }
     found
 }
@@ -79,6 +87,8 @@ struct Run {
     /// The command that stops the nodes, if the page starts them itself.
     stop: Option<&'static str>,
     home: tempfile::TempDir,
+    /// What each shell runs before its command.
+    prelude: &'static str,
     different: Vec<(Regex, &'static str)>,
 }
 
@@ -89,8 +99,10 @@ impl Run {
         let raft = if text.contains("<!-- backups -->") { backup_config } else { "" };
         let mut cluster = Cluster::new(nodes.unwrap_or(1), Settings { storage: "", raft });
         let home = tempfile::tempdir().unwrap();
+        for directory in ["scripts", "examples"].into_iter().filter(|name| text.contains(&format!(" {name}/"))) {
+            symlink(in_repository(directory), home.path().join(directory)).unwrap();
+        }
         let stop = if text.contains("<!-- scripts/cluster -->") {
-            symlink(Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts"), home.path().join("scripts")).unwrap();
             Some("scripts/cluster down")
         } else if text.contains("<!-- meshstore dev -->") {
             Some("meshstore dev stop")
@@ -99,16 +111,33 @@ impl Run {
             None
         };
         let different = DIFFERENT.iter().map(|(pattern, word)| (Regex::new(pattern).unwrap(), *word)).collect();
-        Self { cluster, stop, home, different }
+        let prelude = if text.contains("<!-- one shell -->") { KEEP_VARIABLES } else { "" };
+        Self { cluster, stop, home, prelude, different }
+    }
+
+    /// Puts the Python package where the page's commands import it from.
+    fn install_python_package(&self, native_module: &Path) {
+        let package = self.home.path().join("meshstore");
+        fs::create_dir(&package).unwrap();
+        symlink(native_module, package.join("_native.abi3.so")).unwrap();
+        for file in fs::read_dir(in_repository("clients/python/meshstore")).unwrap().map(Result::unwrap) {
+            if file.path().extension().is_some_and(|extension| extension == "py") {
+                symlink(file.path(), package.join(file.file_name())).unwrap();
+            }
+        }
     }
 
     /// Runs a command in a shell. Returns its output, and the exit code if it fails.
     fn run_shell(&self, command: &str) -> String {
         let path = format!("{}:{}", binary().parent().unwrap().display(), env::var("PATH").unwrap_or_default());
         let mut shell = Command::new("sh");
-        shell.args(["-c", &format!("exec 2>&1\n{command}")]).current_dir(self.home.path()).stdin(Stdio::null());
+        shell
+            .args(["-c", &format!("exec 2>&1\n{}\n{command}", self.prelude)])
+            .current_dir(self.home.path())
+            .stdin(Stdio::null());
         shell.env("PATH", path).env("MESHSTORE_ENDPOINTS", self.cluster.endpoints().join(","));
         shell.env("NODE", &self.cluster.endpoints()[0]).env("no_proxy", "*").env("MESHSTORE_BINARY", binary());
+        shell.env("PYTHONPATH", self.home.path()).env("PYTHONDONTWRITEBYTECODE", "1");
         shell.env("MESHSTORE_CLUSTER_TOML", &self.cluster.nodes[0].toml);
         shell.env("MESHSTORE_CLUSTER_DIR", self.home.path().join(".cluster"));
         // With this `TMPDIR`, `meshstore dev` finds only the page's own cluster.
@@ -172,7 +201,7 @@ impl Run {
 impl Drop for Run {
     fn drop(&mut self) {
         if let Some(stop) = self.stop {
-            self.run_shell(stop);
+            self.run_shell(&format!("kill -9 $(cat *.pid); {stop}"));
         }
     }
 }
@@ -180,9 +209,21 @@ impl Drop for Run {
 async fn check_page(path: &Path) {
     let text = fs::read_to_string(path).unwrap();
     assert!(text.contains("```console\n$ "), "{} has no command to run", path.display());
-    let actual = Run::start(&text).await.write(&text).await;
+    let native_module = profile_directory().join("libmeshstore_python.so");
+    let uses_python = text.contains(" python3 examples/");
+    if uses_python && !native_module.exists() {
+        return skip("the Python module is not built: cargo build --profile checked -p meshstore-python");
+    }
+    if uses_python && !has_program("python3") {
+        return;
+    }
+    let mut run = Run::start(&text).await;
+    if uses_python {
+        run.install_python_package(&native_module);
+    }
+    let actual = run.write(&text).await;
     if env::var_os("MESHSTORE_NEW_TRANSCRIPTS").is_some() {
-        meshstore_test_support::skip("MESHSTORE_NEW_TRANSCRIPTS rewrites the pages, and compares nothing");
+        skip("MESHSTORE_NEW_TRANSCRIPTS rewrites the pages, and compares nothing");
         return fs::write(path, actual).unwrap();
     }
     for (number, (actual, expected)) in actual.lines().zip(text.lines()).enumerate() {
@@ -199,8 +240,13 @@ async fn the_cli_output_matches_the_transcripts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_tutorial_works() {
-    check_page(&Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/start/tutorial.md")).await;
+async fn the_quick_start_works() {
+    check_page(&in_repository("docs/start/tutorial.md")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_tutorial_that_secures_it_works() {
+    check_page(&in_repository("docs/start/secure.md")).await;
 }
 
 #[test]

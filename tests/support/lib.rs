@@ -35,7 +35,7 @@ use std::path::PathBuf;
 pub use self::skip::{has_program, skip, strace_unavailable};
 
 /// The folder of the profile that the running test was built with, such as `target/checked`.
-fn profile_directory() -> PathBuf {
+pub fn profile_directory() -> PathBuf {
     // Cargo puts a test's program at `PROFILE/build/PACKAGE/HASH/out/NAME`.
     std::env::current_exe().unwrap().ancestors().nth(5).unwrap().to_owned()
 }

@@ -103,7 +103,7 @@ impl PresenceBuilder {
         };
         let qualified = qualified_address(&self.mesh, &self.node);
         match (first_error, join(qualified.clone()).await) {
-            (Error::PermissionDenied(first), Err(Error::PermissionDenied(second))) => {
+            (Error::PermissionDenied(first), Err(Error::PermissionDenied(second))) if second != first => {
                 Err(Error::PermissionDenied(format!("{first}; and under the address {qualified}: {second}")))
             }
             (Error::NotFound { kind, name }, Err(Error::PermissionDenied(reason))) => {

@@ -58,10 +58,10 @@ OTEL_EXPORTER_OTLP_ENDPOINT turns on traces.
 
 Examples:
   meshstore serve
-  meshstore status
-  meshstore state put greeting hello
-  meshstore state get greeting
-  meshstore message list --to node-2 --json";
+  meshstore mesh apply mesh.yaml
+  meshstore mesh status europe
+  meshstore mailbox send --from shop --to berlin --id order-17 hello
+  meshstore message trace order-17";
 
 /// A replicated store for service meshes: runs a node, or talks to a cluster.
 #[derive(Debug, Parser)]
@@ -92,12 +92,12 @@ enum Command {
     Member(member::Command),
     /// Manage the mesh topology: meshes, nodes, routes, regions, history
     Mesh(Transactional<mesh::Command>),
-    /// Store, read and delete messages between mesh nodes
+    /// Trace, read, store and delete messages by ID; `mailbox` delivers them
     Message(Transactional<message::Command>),
     /// Send, publish, receive and acknowledge messages as a work queue
     #[command(subcommand)]
     Mailbox(mailbox::Command),
-    /// Read and write shared state: bytes by key
+    /// Read and write shared state: bytes by key, apart from the namespaces of `kv`
     State(Transactional<records::Command<state::State>>),
     /// Read, write and query values by key in namespaces, with history
     Kv(Transactional<kv::Command>),
@@ -129,9 +129,9 @@ enum Command {
     Election(election::Command),
     /// Read and write the runtime state of mesh nodes: JSON by node ID
     NodeState(Transactional<records::Command<node_state::NodeStates>>),
-    /// Read and write the routing table: JSON by destination
+    /// Read and write your own routing table; the routes that mail takes are `mesh route`
     Route(Transactional<records::Command<route::Routes>>),
-    /// Read and write runtime configuration: JSON by key; check cluster.toml
+    /// Read and write your programs' settings; only `config check` is about cluster.toml
     Config(Transactional<config::Command>),
     /// Read and append to the Raft log and logs of consensus groups
     Log(Transactional<log::Command>),

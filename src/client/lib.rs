@@ -27,6 +27,9 @@ pub mod testing;
 pub mod transaction;
 pub mod write_back;
 
+#[doc(hidden)]
+pub mod mesh_file;
+
 mod admin;
 mod builder;
 mod cleanups;

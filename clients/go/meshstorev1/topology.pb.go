@@ -2237,7 +2237,7 @@ type TopologySpec struct {
 	sizeCache     protoimpl.SizeCache
 	unknownFields protoimpl.UnknownFields
 
-	// `mesh_name` is required. The mesh is created if there is none of this name.
+	// `mesh_name` is required. The mesh is created if there is none of this name; without `join_key` it is `CLOSED` by default.
 	Mesh *MeshFields `protobuf:"bytes,1,opt,name=mesh,proto3" json:"mesh,omitempty"`
 	// Regions that are created or changed. All other regions stay.
 	Regions []*RegionFields `protobuf:"bytes,2,rep,name=regions,proto3" json:"regions,omitempty"`

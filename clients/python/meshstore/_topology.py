@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
+from . import _json, _native
 from ._arguments import Seconds, as_list, non_negative, positive_milliseconds, text
 from ._link import Fields, Handle, Link
 from ._modes import M, operation
@@ -148,8 +149,9 @@ class Topology(Handle[M]):
         keep_nodes: bool = False,
         keep_routes: bool = False,
     ) -> Fields:
-        """Makes a mesh match a `TopologySpec`, and returns `revision` and `edits`.
+        """Makes a mesh match a specification, and returns `revision` and `edits`.
 
+        `spec` is what a file of `meshstore mesh apply` holds, or a `TopologySpec`, whose mesh has a `mesh_name`.
         Nodes and routes that their lists omit are removed. Without such a list, the existing ones stay.
 
         With `confirm_within` the change is rolled back unless you `confirm` it in time.
@@ -161,6 +163,9 @@ class Topology(Handle[M]):
             "keep_routes": spec.get("routes") is None or keep_routes,
         }
         confirm_within_ms = positive_milliseconds("confirm_within", confirm_within)
+        mesh = spec.get("mesh")
+        if not (isinstance(mesh, Mapping) and "mesh_name" in mesh):
+            spec = _native.topology_spec(_json.dumps("spec", spec))
         return await self._change("Apply", spec=spec, dry_run=dry_run, confirm_within_ms=confirm_within_ms, **keep)
 
     @write_operation

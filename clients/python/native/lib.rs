@@ -24,9 +24,11 @@ mod watch;
 mod native {
     use std::cell::OnceCell;
 
-    use meshstore_client::write_back::Defaults;
+    use meshstore_api::{Error, model::json, proto::topology::spec_message};
+    use meshstore_client::{mesh_file::MeshFile, write_back::Defaults};
     use pyo3::{Bound, PyAny, PyResult, types::PyAnyMethods};
 
+    use super::decoded::Decoded;
     #[pymodule_export]
     use super::{
         connection::Connection,
@@ -42,6 +44,16 @@ mod native {
 
     #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+    /// The `TopologySpec` of a mesh file in JSON.
+    #[pyo3::pyfunction]
+    fn topology_spec(mesh_file: &str) -> PyResult<Decoded> {
+        let spec = json::parsed("spec", mesh_file).and_then(|file: MeshFile| {
+            let definition = file.definition().map_err(|rule| Error::invalid("spec", "", rule))?;
+            Decoded::from_typed("TopologySpec", &spec_message(definition.spec, definition.join_key))
+        });
+        spec.map_err(super::errors::to_exception)
+    }
 
     /// The JSON to store when a model instance replaces a stored document. `round_trip` is a function from text to optional text.
     #[pyo3::pyfunction]

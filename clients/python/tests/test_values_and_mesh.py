@@ -154,9 +154,22 @@ def test_topology(meshstore_client):
     assert [one["mesh_name"] for one in topology.meshes()] == ["n"]
 
 
+def test_a_topology_is_applied_as_its_file_has_it(db, name):
+    a, b = f"a.{name}", f"b.{name}"
+    nodes = [{"name": node, "ip_address": "10.0.0.1", "port": "7", "status": "healthy"} for node in (a, b)]
+    db.topology.apply({"mesh": {"name": name}, "nodes": nodes, "routes": [{"source": a, "target": b, "cost": 3}]})
+    [mesh] = [mesh for mesh in db.topology.meshes() if mesh["mesh_name"] == name]
+    assert mesh["allow_join"] == "CLOSED"
+    assert [(node["port"], node["status"]) for node in db.topology.nodes(mesh["mesh_id"])] == [(7, "STATUS_HEALTHY")] * 2
+    assert db.topology.paths(a, assume_up=True).path(b).cost == 3
+    assert db.topology.apply({"mesh": {"name": name}})["edits"] == []
+
+
 @pytest.mark.parametrize(
     ("call", "reason"),
     [
+        (lambda db: db.topology.apply({"mesh": {"name": "m"}, "nodes": [{"nam": "a"}]}), "nodes.0..nam: unknown field"),
+        (lambda db: db.topology.apply({"mesh": {"name": "m", "allow_join": "all"}}), "mesh.allow_join: must be open"),
         (lambda db: db.state.put(1, "a"), "key: must be a str, not int"),
         (lambda db: db.state.put("a", 1), "value: must be bytes or a str, not int"),
         (lambda db: db.state.put("", "a"), "key"),

@@ -5,13 +5,12 @@ use std::fmt::Write as _;
 use clap::Command;
 
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Start a cluster", &["serve", "dev", "init"]),
-    ("Operate a cluster", &["status", "doctor", "studio", "member", "bench"]),
-    ("Run a mesh", &["mesh", "mailbox", "message", "state", "node-state", "route", "config", "log"]),
-    ("Store data", &["kv", "doc", "broker", "data", "registry", "history"]),
+    ("Run a mesh", &["dev", "init", "serve", "status", "doctor", "studio", "mesh", "mailbox", "message", "backup"]),
+    ("Keep the data of a mesh", &["state", "node-state", "route", "config", "log"]),
+    ("Store other data", &["kv", "doc", "broker", "data", "registry", "history"]),
     ("Coordinate processes", &["txn", "watch", "lease", "lock", "election"]),
     ("Secure a cluster", &["security", "policy", "whoami", "audit", "encryption", "erase"]),
-    ("Back up, recover and migrate", &["backup", "verify", "recover", "etcd"]),
+    ("Maintain a cluster", &["member", "verify", "recover", "etcd", "bench"]),
     ("Other", &["completions", "manual", "version"]),
 ];
 

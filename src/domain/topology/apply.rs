@@ -6,7 +6,10 @@ use meshstore_api::{
     Error, Result,
     model::{
         presence::DRAINED,
-        topology::{Cause, Item, ItemKind, KeepExisting, NewNode, Node, NodeChange, NodeSpec, RouteSpec, Spec, Status},
+        topology::{
+            Cause, Item, ItemKind, JoinPolicy, KeepExisting, MeshChange, NewNode, Node, NodeChange, NodeSpec,
+            RouteSpec, Spec, Status,
+        },
     },
 };
 use meshstore_core::View;
@@ -30,6 +33,9 @@ pub fn apply(draft: &mut Draft<'_>, ids: &mut dyn Ids, spec: Spec, keep: KeepExi
             id
         }
         None => {
+            // Without a key nobody may join: the specification itself lists the nodes.
+            let default_join = mesh_change.join_key_hash.is_none().then_some(JoinPolicy::Closed);
+            let mesh_change = MeshChange { join: mesh_change.join.or(default_join), ..mesh_change };
             change::create_mesh(draft, ids, mesh, mesh_change).map_err(|error| locate_error("mesh", None, error))?
         }
     };

@@ -92,7 +92,7 @@ impl Inspect {
                 let meshes = topology.meshes().await?;
                 let items = meshes.iter().map(|mesh| render::mesh_json(&mesh.value)).collect();
                 let rows = meshes.iter().map(render::mesh_row).collect();
-                out.list(&["mesh", "id", "join", "status", "updated"], List { items, rows, ..List::default() })
+                out.list(&["mesh", "id", "join", "declared", "updated"], List { items, rows, ..List::default() })
             }
             Self::Nodes { mesh } => {
                 let nodes = topology.nodes(&id_of(&mesh).await?).await?;
@@ -106,7 +106,7 @@ impl Inspect {
                     items.push(item);
                     rows.push(render::node_row(node, address));
                 }
-                out.list(&["node", "id", "address", "status", "updated"], List { items, rows, ..List::default() })
+                out.list(&["node", "id", "address", "declared", "updated"], List { items, rows, ..List::default() })
             }
             Self::Show { mesh } => {
                 let snapshot = topology.show(&id_of(&mesh).await?).await?;

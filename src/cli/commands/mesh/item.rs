@@ -371,7 +371,7 @@ impl Regions {
                 let rows = regions.iter().map(|region| render::region_row(&region.value)).collect();
                 session
                     .out
-                    .list(&["region", "id", "type", "location", "status"], List { items, rows, ..List::default() })
+                    .list(&["region", "id", "type", "location", "declared"], List { items, rows, ..List::default() })
             }
             Self::Add { region, fields, attribution } => {
                 let id = writer(session, attribution)?.add_region(&region, fields.change(None)).await?;

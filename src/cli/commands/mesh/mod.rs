@@ -13,7 +13,10 @@ pub(super) mod render;
 mod up;
 
 use clap::{Args, Subcommand};
-use meshstore_client::topology::{Edit, JoinPolicy, Status, Topology};
+use meshstore_client::{
+    mesh_file::{policy, status},
+    topology::{Edit, Topology},
+};
 use serde_json::json;
 
 use self::cut_off::CutOff;
@@ -33,19 +36,6 @@ pub(crate) struct Attribution {
 /// Parses a port as a plain number. The node checks its range, as it does for ports in a mesh file.
 fn port(text: &str) -> Result<u32, &'static str> {
     text.parse().map_err(|_| "must be a port from 1 to 65535")
-}
-
-fn policy(text: &str) -> Result<JoinPolicy, &'static str> {
-    JoinPolicy::named(&to_constant_case(text)).ok_or("must be open, key-required or closed")
-}
-
-fn status(text: &str) -> Result<Status, &'static str> {
-    Status::named(&to_constant_case(text)).ok_or("must be a status like pending, healthy or disconnected")
-}
-
-/// Converts a word to the API's spelling: `key-required` becomes `KEY_REQUIRED`.
-fn to_constant_case(word: &str) -> String {
-    word.trim().to_uppercase().replace(['-', ' '], "_")
 }
 
 #[derive(Debug, Subcommand)]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meshstore_client::{
     Stored,
-    topology::{Cause, Edit, HistoryEntry, Item, Mesh, MeshTopology, Node, Region, Route},
+    topology::{Cause, Edit, HistoryEntry, Item, Mesh, MeshTopology, Node, Region, Route, Status},
 };
 use serde_json::{Value, json};
 
@@ -58,13 +58,18 @@ pub(super) fn edit_json(edit: &Edit) -> Value {
     })
 }
 
+/// A status that somebody has set; pending is the one that items begin with. What the store observes is in `mesh status`.
+fn declared(status: Status) -> String {
+    if status == Status::Pending { "-" } else { status.name() }.into()
+}
+
 pub(super) fn mesh_row(stored: &Stored<Mesh>) -> Vec<String> {
     let mesh = &stored.value;
     vec![
         output::cell(&mesh.name),
         mesh.id.clone(),
         mesh.join.name().into(),
-        mesh.status.name().into(),
+        declared(mesh.status),
         output::time(stored.updated_at_ms),
     ]
 }
@@ -75,13 +80,13 @@ pub(super) fn node_row(stored: &Stored<Node>, address: &str) -> Vec<String> {
         output::cell(&address::label(&node.name, address)),
         node.id.clone(),
         output::cell(&format!("{}:{}", node.ip_address, node.port)),
-        node.status.name().into(),
+        declared(node.status),
         output::time(stored.updated_at_ms),
     ]
 }
 
 /// The columns for routes.
-pub(super) const ROUTE_COLUMNS: [&str; 5] = ["route", "cost", "latency ms", "Mbit/s", "status"];
+pub(super) const ROUTE_COLUMNS: [&str; 5] = ["route", "cost", "latency ms", "Mbit/s", "declared"];
 
 /// The table row of a route; `from` and `to` are the names of its nodes.
 pub(super) fn route_row(route: &Route, from: &str, to: &str) -> Vec<String> {
@@ -91,7 +96,7 @@ pub(super) fn route_row(route: &Route, from: &str, to: &str) -> Vec<String> {
         route.cost.to_string(),
         route.latency.to_string(),
         route.bandwidth.to_string(),
-        route.status.name().into(),
+        declared(route.status),
     ]
 }
 
@@ -101,7 +106,7 @@ pub(super) fn region_row(region: &Region) -> Vec<String> {
         region.id.clone(),
         output::cell(&region.kind),
         output::cell(&region.location),
-        region.status.name().into(),
+        declared(region.status),
     ]
 }
 
@@ -122,7 +127,7 @@ pub(super) fn topology_text(topology: &MeshTopology) -> String {
         ("id", mesh.id.clone()),
         ("description", mesh.description.clone()),
         ("allow join", mesh.join.name().into()),
-        ("status", mesh.status.name().into()),
+        ("declared", declared(mesh.status)),
         ("changed", format!("at revision {changed} (last change of any mesh)")),
     ]);
     let region_of = |id: &Option<String>| {
@@ -133,11 +138,11 @@ pub(super) fn topology_text(topology: &MeshTopology) -> String {
     let node = |node: &Node| {
         let address = format!("{}:{}", node.ip_address, node.port);
         let region = region_of(&node.region_id);
-        vec![output::cell(&node.name), output::cell(&address), output::cell(&region), node.status.name().into()]
+        vec![output::cell(&node.name), output::cell(&address), output::cell(&region), declared(node.status)]
     };
     let route = |route: &Route| route_row(route, &name_of(&route.source_node_id), &name_of(&route.target_node_id));
     text.push_str("\n\n");
-    text.push_str(&output::table(&["node", "address", "region", "status"], nodes.iter().map(node)));
+    text.push_str(&output::table(&["node", "address", "region", "declared"], nodes.iter().map(node)));
     if !routes.is_empty() {
         text.push_str("\n\n");
         text.push_str(&output::table(&ROUTE_COLUMNS, routes.iter().map(route)));

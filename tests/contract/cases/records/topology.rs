@@ -319,7 +319,7 @@ async fn an_error_in_a_specification_names_its_field(client: &Client) {
     assert_eq!(wrong(&|spec| spec.routes[0].target = "nobody".into()).await, "routes[0].target");
     assert_eq!(wrong(&|spec| spec.routes[1].change.cost = Some(-3)).await, "routes[1].cost");
     assert_eq!(wrong(&|spec| spec.routes[2] = spec.routes[1].clone()).await, "routes[2].name");
-    assert_eq!(wrong(&|spec| spec.mesh_change.join = None).await, "mesh.join_key");
+    assert_eq!(wrong(&|spec| spec.mesh_change.join = Some(JoinPolicy::KeyRequired)).await, "mesh.join_key");
     assert_eq!(wrong(&|spec| spec.mesh.clear()).await, "mesh.name");
     assert!(history(&topology, before).await.is_empty(), "nothing changed");
 }

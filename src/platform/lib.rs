@@ -20,7 +20,6 @@ pub mod executor;
 pub mod net;
 pub mod os;
 pub mod sabotage;
-pub mod standby;
 pub mod timeline;
 
 use std::sync::Arc;

@@ -15,6 +15,7 @@ pub mod execution;
 pub mod middleware;
 pub mod protocol;
 pub mod services;
+mod standby;
 mod supervisor;
 
 use std::{
@@ -122,7 +123,9 @@ pub fn run(environment: Environment, config: Config, hooks: Hooks, when_ready: W
     };
     let raft = runtime("raft", 2)?;
     let clients = runtime("clients", std::thread::available_parallelism().map_or(2, usize::from))?;
-    clients.spawn(meshstore_platform::standby::supervise(raft.handle().clone()));
+    if config.cluster.raft.election_min >= 5 * standby::MAX_DELAY {
+        clients.spawn(standby::supervise(raft.handle().clone()));
+    }
     let http = Http::new();
     clients.spawn(supervisor::report(http.readiness(), raft.handle().clone(), when_ready));
     let stop = async {

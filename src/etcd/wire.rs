@@ -88,34 +88,6 @@ paths! {
     RESIGN "/v3electionpb.Election/Resign" "election/resign"
 }
 
-/// A `LeaseKeepAliveRequest` on its way from a node's edge to the leader, with the requests that arrived together with it.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct KeepAlives {
-    /// The first lease.
-    #[prost(int64, tag = "1")]
-    pub id: i64,
-    /// Further leases.
-    #[prost(int64, repeated, tag = "100")]
-    pub more_ids: Vec<i64>,
-}
-
-/// The `LeaseKeepAliveResponse` to [`KeepAlives`]. The leader may leave out any number of leases at the end.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct KeptAlive {
-    /// The header of all responses.
-    #[prost(message, optional, tag = "1")]
-    pub header: Option<ResponseHeader>,
-    /// The first lease.
-    #[prost(int64, tag = "2")]
-    pub id: i64,
-    /// Its time to live in seconds; 0 if it does not exist.
-    #[prost(int64, tag = "3")]
-    pub ttl: i64,
-    /// Those of further leases, in their order.
-    #[prost(int64, repeated, tag = "100")]
-    pub more_ttls: Vec<i64>,
-}
-
 /// Whether a gRPC path belongs to one of etcd's services.
 pub fn is_etcd(path: &str) -> bool {
     ["/etcdserverpb.", "/v3lockpb.", "/v3electionpb."].iter().any(|package| path.starts_with(package))

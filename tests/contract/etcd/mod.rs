@@ -4,13 +4,7 @@
 mod large_revisions;
 mod users;
 
-use std::collections::BTreeSet;
-
-use futures_util::{
-    StreamExt as _,
-    future::{join_all, try_join_all},
-    stream,
-};
+use futures_util::{StreamExt as _, future::join_all, stream};
 use meshstore::client::{AuditFilter, Event, HistoryLimits, HistoryTarget, Isolation, NamespaceSettings, Set, Value};
 use meshstore_api::{
     limits,
@@ -350,7 +344,11 @@ async fn one_connection_carries_thousands_of_watches_and_keep_alives() {
     }
     let ttl = limits::ETCD_LEASE_TTL_MAX_S.cast_signed();
     etcd.call::<wire::Done>(path::GRANT, wire::LeaseGrantRequest { ttl, id: 7 }).await.unwrap();
+    let index = async || etcd.call::<wire::StatusResponse>(path::STATUS, ()).await.unwrap().raft_index;
+    let before = index().await;
     assert_eq!(etcd.keep_alive(&[7; 2_000]).await.0, [(7, ttl); 2_000]);
+    let entries = index().await - before;
+    assert!(entries < 500, "{entries}");
     etcd.put(put("k", "v")).await.unwrap();
     for mut watch in watches {
         assert_eq!(next(&mut watch).await.events.len(), 1);
@@ -583,26 +581,5 @@ async fn request_size_is_configurable_and_transaction_responses_may_be_larger() 
         let delete = DeleteRangeRequest { key: "a".into(), range_end: "d".into(), prev_kv: true };
         assert!(etcd.txn(vec![delete.into()]).await.unwrap().encoded_len() > 8 << 20);
     }
-    nodes.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn keep_alives_that_arrive_together_share_a_transaction_and_get_their_own_responses() {
-    let nodes = Nodes::start(3, "memory").await;
-    let etcd = Etcd::of(&nodes).await;
-    // Only the leases with an odd id exist, and each has its own TTL.
-    let expected: Vec<(i64, i64)> = (-100..=100).rev().map(|id| (id, if id % 2 == 0 { 0 } else { 600 + id })).collect();
-    let grants = expected.iter().filter(|(_, ttl)| *ttl > 0).map(|&(id, ttl)| wire::LeaseGrantRequest { ttl, id });
-    try_join_all(grants.map(|grant| etcd.call::<wire::Done>(path::GRANT, grant))).await.unwrap();
-
-    let ids: Vec<i64> = expected.iter().map(|(id, _)| *id).collect();
-    for endpoint in &nodes.endpoints {
-        assert_eq!(Etcd::at(endpoint).keep_alive(&ids).await.0, expected);
-    }
-    assert_eq!(etcd.keep_alive(&[0]).await.0, [(0, 0)]);
-    let leases = nodes.ready().await.leases().list_all().await.unwrap();
-    assert!(leases.len() == 100 && leases.iter().all(|lease| lease.version == 4), "{leases:?}");
-    let revisions: BTreeSet<u64> = leases.iter().map(|lease| lease.mod_revision).collect();
-    assert!(revisions.len() <= 10, "{revisions:?}");
     nodes.stop().await;
 }

@@ -177,7 +177,18 @@ impl Caller {
     /// Dispatches a call by its gRPC path. Watches go through [`Self::watch_in_pieces`].
     pub(super) async fn call(&self, path: &str, mut requests: Messages) -> Result<CallResponse, Status> {
         if path == path::KEEP_ALIVE {
-            return Ok(CallResponse::Many(self.with_stream_end(keep_alives::responses(self.clone(), requests))));
+            let caller = self.clone();
+            let keep_alive = move |request: wire::LeaseKeepAliveRequest| {
+                let caller = caller.clone();
+                async move {
+                    let request = request.encode_to_vec().into();
+                    let response = caller.unary(path::KEEP_ALIVE, request, caller.time_allowed, Purpose::Step).await;
+                    response.map(Framed::into_message)
+                }
+            };
+            // Requests are decoded first, so that a waiting keep-alive holds only a lease id.
+            let responses = keep_alives::in_rounds(requests.map(|request| decode(request?)).map_ok(keep_alive));
+            return Ok(CallResponse::Many(self.with_stream_end(responses.boxed())));
         }
         let request = single(&mut requests).await?;
         match methods::method(path) {
@@ -201,12 +212,6 @@ impl Caller {
     ) -> Result<A, Status> {
         let time = Duration::from_millis(limits::DEADLINE_DEFAULT_MS);
         decode(self.unary(path, request.encode_to_vec().into(), time, Purpose::Step).await?.into_message())
-    }
-
-    /// Renews leases, and tries for as long as the client allows.
-    pub(super) async fn keep_alive(&self, request: &wire::KeepAlives) -> Result<wire::KeptAlive, Status> {
-        let request = request.encode_to_vec().into();
-        decode(self.unary(path::KEEP_ALIVE, request, self.time_allowed, Purpose::Step).await?.into_message())
     }
 
     /// Opens a stream of watches whose messages are small.

@@ -1,62 +1,66 @@
-//! The stream `LeaseKeepAlive`. The keep-alives that have arrived are renewed together, in one transaction.
+//! Runs the keep-alives of a stream in rounds, so that they share log entries.
+//!
+//! A client that holds many leases sends their keep-alives one by one, and each entry would find only a few. Every keep-alive
+//! stays a transaction of its own, so a lease that has expired, or that the caller may not renew, affects no other.
 
-use std::{iter, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use meshstore_api::limits;
-use meshstore_etcd::wire;
-use prost::Message;
+use futures_util::{Stream, TryStreamExt as _};
 use tokio::time::{Instant, sleep_until};
-use tonic::Status;
 
-use super::{
-    Messages,
-    caller::{Caller, decode},
-};
+/// How many keep-alives of a stream are in flight at once.
+const CONCURRENT: usize = 256;
+/// How long a round waits for further keep-alives.
+const ROUND: Duration = Duration::from_millis(10);
 
-/// The least time between two rounds, if the first has renewed several leases. A client sends its keep-alives one by one, so a
-/// round without a pause would find only a few.
-const ROUND_INTERVAL: Duration = Duration::from_millis(20);
-
-/// The state of a stream between two rounds.
-struct Rounds {
-    caller: Caller,
-    /// The ids of the requests that have arrived, as many at once as one transaction can renew.
-    arrivals: stream::BoxStream<'static, Vec<Result<i64, Status>>>,
-    /// What was taken from `arrivals`, and has no response yet.
-    waiting: Vec<Result<i64, Status>>,
-    next_at: Option<Instant>,
-}
-
-/// One response for each request, in their order.
-pub(super) fn responses(caller: Caller, requests: Messages) -> Messages {
-    let ids = requests.map(|request| decode(request?).map(|request: wire::LeaseKeepAliveRequest| request.id));
-    let rounds =
-        Rounds { caller, arrivals: ids.ready_chunks(limits::LEASES).boxed(), waiting: Vec::new(), next_at: None };
-    let rounds = stream::try_unfold(rounds, async |mut rounds| {
-        Ok::<_, Status>(rounds.next().await?.map(|responses| (stream::iter(responses).map(Ok), rounds)))
-    });
-    rounds.try_flatten().map_ok(|response| response.encode_to_vec().into()).boxed()
-}
-
-impl Rounds {
-    /// Renews what has arrived. `None` at the end of the requests.
-    async fn next(&mut self) -> Result<Option<Vec<wire::LeaseKeepAliveResponse>>, Status> {
-        if self.waiting.is_empty() {
-            if let Some(next_at) = self.next_at {
-                sleep_until(next_at).await;
-            }
-            self.waiting = self.arrivals.next().await.unwrap_or_default();
+/// The results of the keep-alives, in their order. One that finds no other in flight begins at once, and the rest with the next round.
+pub(super) fn in_rounds<T, E, F: Future<Output = Result<T, E>>>(
+    keep_alives: impl Stream<Item = Result<F, E>>,
+) -> impl Stream<Item = Result<T, E>> {
+    let in_flight = Arc::new(());
+    let mut round_at = Instant::now();
+    let join_round = move |keep_alive: F| {
+        let is_alone = Arc::strong_count(&in_flight) == 1;
+        let flight = Arc::clone(&in_flight);
+        let now = Instant::now();
+        if !is_alone && round_at <= now {
+            round_at = now + ROUND;
         }
-        let Some((first, others)) = self.waiting.split_first() else { return Ok(None) };
-        let more_ids: Vec<i64> = others.iter().map_while(|id| id.as_ref().ok().copied()).collect();
-        self.next_at = (!more_ids.is_empty()).then(|| Instant::now() + ROUND_INTERVAL);
-        let request = wire::KeepAlives { id: first.clone()?, more_ids };
-        let kept = self.caller.keep_alive(&request).await?;
-        let renewed = iter::once((request.id, kept.ttl)).chain(request.more_ids.into_iter().zip(kept.more_ttls));
-        let responses: Vec<_> =
-            renewed.map(|(id, ttl)| wire::LeaseKeepAliveResponse { header: kept.header, id, ttl }).collect();
-        self.waiting.drain(..responses.len());
-        Ok(Some(responses))
+        let begins_at = (!is_alone).then_some(round_at);
+        async move {
+            if let Some(begins_at) = begins_at {
+                sleep_until(begins_at).await;
+            }
+            let result = keep_alive.await;
+            drop(flight);
+            result
+        }
+    };
+    keep_alives.map_ok(join_round).try_buffered(CONCURRENT)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::{StreamExt as _, stream};
+    use tokio::time::sleep;
+
+    use super::*;
+
+    /// When each keep-alive begins, in milliseconds, if one arrives every `interval_ms` and each takes 3 ms.
+    async fn beginnings(count: usize, interval_ms: u64) -> Vec<u128> {
+        let started = Instant::now();
+        let keep_alive = async move || {
+            let began = started.elapsed().as_millis();
+            sleep(Duration::from_millis(3)).await;
+            Ok::<_, ()>(began)
+        };
+        let arrivals = stream::repeat(()).take(count).then(|()| sleep(Duration::from_millis(interval_ms)));
+        in_rounds(arrivals.map(|()| Ok(keep_alive()))).try_collect().await.unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_keep_alives_that_overlap_wait_for_a_round() {
+        assert_eq!(beginnings(3, 5).await, [5, 10, 15]);
+        assert_eq!(beginnings(21, 1).await, [[1].as_slice(), &[12; 10], &[22; 10]].concat());
     }
 }

@@ -1,6 +1,6 @@
 //! etcd's service `Lease`, implemented on our leases. etcd's ids are signed, and its TTLs are in seconds.
 
-use std::{collections::BTreeMap, iter, sync::Arc};
+use std::sync::Arc;
 
 use meshstore_api::{
     Error, Result, limits,
@@ -58,25 +58,19 @@ impl Etcd {
         Ok(Response::new(wire::Done { header: self.header(done.revision) }))
     }
 
-    /// Renews leases in one transaction. A lease that does not exist has a TTL of 0.
-    pub(super) async fn keep_alive(self: Arc<Self>, request: Request<wire::KeepAlives>) -> RpcResult<wire::KeptAlive> {
-        let (call, wire::KeepAlives { id, mut more_ids }) = Call::open(request).await?;
-        let caller = call.caller(None)?;
-        let (revision, ttls) = loop {
-            let ids = iter::once(&id).chain(&more_ids).filter(|id| **id != 0);
-            let ids: Vec<u64> = ids.map(|id| id.cast_unsigned()).collect();
-            match operations::keep_alive(self.node.as_ref(), caller.clone(), &ids).await {
-                Ok((revision, renewal)) => break (revision, renewal.kept.into_iter().collect()),
-                // The leases before one that the caller may not renew must not be refused with it.
-                Err(Error::PermissionDenied(_)) if !more_ids.is_empty() => more_ids.truncate(more_ids.len() / 2),
-                Err(Error::NotFound { .. }) => break (self.node.revision(), BTreeMap::new()),
-                Err(Error::InvalidArgument { .. }) if ids.is_empty() => break (self.node.revision(), BTreeMap::new()),
-                Err(error) => return Err(error.into()),
-            }
+    /// A lease that does not exist has a TTL of 0.
+    pub(super) async fn keep_alive(
+        self: Arc<Self>,
+        request: Request<wire::LeaseKeepAliveRequest>,
+    ) -> RpcResult<wire::LeaseKeepAliveResponse> {
+        let (call, wire::LeaseKeepAliveRequest { id }) = Call::open(request).await?;
+        let renewal = operations::keep_alive(self.node.as_ref(), call.caller(None)?, &[id.cast_unsigned()]).await;
+        let (revision, ttl) = match renewal {
+            Ok((revision, renewal)) => (revision, renewal.kept.first().map_or(0, |(_, ttl_ms)| seconds(*ttl_ms))),
+            Err(Error::NotFound { .. } | Error::InvalidArgument { .. }) => (self.node.revision(), 0),
+            Err(error) => return Err(error.into()),
         };
-        let ttl = |id: i64| ttls.get(&id.cast_unsigned()).map_or(0, |ttl_ms| seconds(*ttl_ms));
-        let more_ttls = more_ids.into_iter().map(ttl).collect();
-        Ok(Response::new(wire::KeptAlive { header: self.header(revision), id, ttl: ttl(id), more_ttls }))
+        Ok(Response::new(wire::LeaseKeepAliveResponse { header: self.header(revision), id, ttl }))
     }
 
     /// A lease that does not exist has a TTL of -1.

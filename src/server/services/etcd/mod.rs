@@ -207,6 +207,6 @@ needs!(|_requests, _access| vec![any_user_rule()]; Streaming<wire::WatchRequest>
 needs! {
     |_request, access| declared_rules(access);
     wire::CompactionRequest, wire::HashKvRequest, wire::ImportRequest, wire::MoveLeaderRequest, wire::Empty,
-    wire::LeaseGrantRequest, wire::LeaseRevokeRequest, wire::KeepAlives, wire::LeaseTimeToLiveRequest,
+    wire::LeaseGrantRequest, wire::LeaseRevokeRequest, wire::LeaseKeepAliveRequest, wire::LeaseTimeToLiveRequest,
     wire::MemberAddRequest, wire::MemberRequest, wire::MemberUpdateRequest, wire::MemberListRequest
 }

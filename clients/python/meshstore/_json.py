@@ -37,8 +37,8 @@ _PATTERN_OPTIONS = {re.IGNORECASE: "i", re.MULTILINE: "m", re.DOTALL: "s", re.VE
 _STORABLE = (
     "dict, list, tuple, str, int, float, bool, None, datetime, date, Decimal, UUID, Enum, a dataclass or a model"
 )
-# A marked string that is not a key, from its hyphen on: a pattern that begins with a literal is found much faster. A quote after a
-# backslash never begins a string, and no digit follows one that ends a string.
+# A marked string that is not a key, from its hyphen on: a pattern that begins with a literal is found much faster. A quote
+# after a backslash never begins a string, and no digit follows one that ends a string.
 _MARKED = re.compile(
     r'\\u002[dD](?:(?<=(?<!\\)"[0-9a-f]{4}.{6})|(?<=(?<!\\)"[0-9a-f]{8}.{6}))([0-9a-fTZ:.-]{5,27})"(?!\s*:)'
 )

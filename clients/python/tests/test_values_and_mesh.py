@@ -160,8 +160,9 @@ def test_a_topology_is_applied_as_its_file_has_it(db, name):
     db.topology.apply({"mesh": {"name": name}, "nodes": nodes, "routes": [{"source": a, "target": b, "cost": 3}]})
     [mesh] = [mesh for mesh in db.topology.meshes() if mesh["mesh_name"] == name]
     assert mesh["allow_join"] == "CLOSED"
-    assert [(node["port"], node["status"]) for node in db.topology.nodes(mesh["mesh_id"])] == [(7, "STATUS_HEALTHY")] * 2
-    assert db.topology.paths(a, assume_up=True).path(b).cost == 3
+    stored = [(node["port"], node["status"]) for node in db.topology.nodes(mesh["mesh_id"])]
+    assert stored == [(7, "STATUS_HEALTHY")] * 2
+    assert db.topology.paths(a, assume_up=True).paths[b].cost == 3
     assert db.topology.apply({"mesh": {"name": name}})["edits"] == []
 
 

@@ -97,7 +97,7 @@ enum Command {
     /// Send, publish, receive and acknowledge messages as a work queue
     #[command(subcommand)]
     Mailbox(mailbox::Command),
-    /// Read and write shared state: bytes by key, apart from the namespaces of `kv`
+    /// Read and write shared state: bytes by key, separate from the namespaces of `kv`
     State(Transactional<records::Command<state::State>>),
     /// Read, write and query values by key in namespaces, with history
     Kv(Transactional<kv::Command>),

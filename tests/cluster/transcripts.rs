@@ -64,6 +64,10 @@ const DIFFERENT: [(&str, &str); 33] = [
     (r"\d+ operations sealed by \d+ seals, \d+ not", "N operations sealed by N seals, N not"),
 ];
 
+/// How long a command may take, for `timeout`, and the exit code with which that says that it took longer.
+const COMMAND_TIMEOUT: &str = "3m";
+const TIMED_OUT: i32 = 124;
+
 /// Has a shell read the exported variables of the last one, and save its own.
 const KEEP_VARIABLES: &str = "[ ! -f .variables ] || . ./.variables; trap 'export -p > .variables' EXIT";
 
@@ -130,7 +134,8 @@ impl Run {
     /// Runs a command in a shell. Returns its output, and the exit code if it fails.
     fn run_shell(&self, command: &str) -> String {
         let path = format!("{}:{}", binary().parent().unwrap().display(), env::var("PATH").unwrap_or_default());
-        let mut shell = Command::new("sh");
+        let mut shell = Command::new("timeout");
+        shell.args([COMMAND_TIMEOUT, "sh"]);
         shell
             .args(["-c", &format!("exec 2>&1\n{}\n{command}", self.prelude)])
             .current_dir(self.home.path())
@@ -146,6 +151,7 @@ impl Run {
             shell.env(format!("DATA_{}", node.id), &node.data).env(format!("PEER_{}", node.id), &node.peer);
         }
         let output = shell.output().unwrap();
+        assert!(output.status.code() != Some(TIMED_OUT), "{command} did not end:\n{}", self.run_shell("tail *.log"));
         let mut printed = String::from_utf8_lossy(&output.stdout).trim_end().to_owned();
         for node in &self.cluster.nodes {
             printed = printed.replace(node.data.to_str().unwrap(), &format!("DATA_{}", node.id));

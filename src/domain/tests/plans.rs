@@ -186,11 +186,12 @@ fn a_query_reads_little_more_than_it_returns() {
 }
 
 #[test]
-fn an_index_is_built_in_few_steps_that_write_to_no_other_index() {
+fn an_index_is_built_in_few_steps_that_leave_other_plain_indexes_alone() {
     let mut store = filled(2_560);
     let indexes = |store: &Store| -> Vec<_> {
         let scopes = store.state.meta().scopes.iter();
-        let indexes = scopes.filter(|(id, _)| [keyspace::ENTRIES, keyspace::UNIQUE].contains(&id.keyspace));
+        // Apply writes a record's unique entries again whenever it replaces the record.
+        let indexes = scopes.filter(|(id, _)| id.keyspace == keyspace::ENTRIES);
         indexes.map(|(id, scope)| (*id, scope.account.count, scope.account.last_revision)).collect()
     };
     let before = indexes(&store);

@@ -228,7 +228,7 @@ fn user_input_is_preserved_or_refused_in_the_terms_of_the_cli() {
             "\"entry\":12345678901234567890123",
         ),
         ("meshstore mesh seed lab first --address 192.0.2.1", "pass --join-key KEY, or --join open"),
-        ("echo 'mesh: {name: lab}' | meshstore mesh apply -", "set allow_join to OPEN"),
+        ("echo 'mesh: {name: lab, allow_join: key-required}' | meshstore mesh apply -", "set allow_join to OPEN"),
         ("meshstore state list --limit\u{a0}5", "the command line has a no-break space"),
     ] {
         let (_, printed) = run_shell(&cluster, home.path(), command);

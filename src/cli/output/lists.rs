@@ -6,7 +6,7 @@ use clap::{ArgMatches, Args, Command, FromArgMatches};
 use meshstore_api::model::{json::one_line, numbers::placeholder, text_file};
 use meshstore_notation::{
     csv::{DecimalMark, Dialect, Writer},
-    syntax::quote,
+    syntax::{pattern, quote},
 };
 use serde_json::{Map, Value, json};
 use tempfile::SpooledTempFile;
@@ -220,7 +220,7 @@ impl SpooledTable {
 
     fn add(&mut self, object: &str) -> io::Result<()> {
         self.writer.observe(object).map_err(io::Error::other)?;
-        self.is_ascii &= object.is_ascii() && !object.contains("\\u");
+        self.is_ascii &= is_ascii(object);
         writeln!(self.rows, "{}", one_line(object))
     }
 
@@ -239,5 +239,21 @@ impl SpooledTable {
             writeln!(out, "{}", self.writer.row(&row?))?;
         }
         out.flush()
+    }
+}
+
+/// Whether the texts in JSON are ASCII once they are unescaped.
+fn is_ascii(json: &str) -> bool {
+    json.is_ascii() && !pattern!(r"\\u([^0]|0[^0]|00[^0-7])").is_match(json)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_escape_beyond_ascii_needs_a_byte_order_mark() {
+        assert!([r#""2026\u002d01-31""#, r#""\u007f""#].into_iter().all(is_ascii));
+        assert!(!["\"é\"", r#""\u00e9""#, r#""\u0100""#, r#""\u20ac""#].into_iter().any(is_ascii));
     }
 }

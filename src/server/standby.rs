@@ -15,13 +15,13 @@ use tokio::runtime::{Handle, RuntimeMetrics};
 const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 /// It joins in when the other was busy this many times in a row.
 const BUSY_CHECKS: u32 = 5;
-/// The length of a standby.
+/// A standby ends after this many checks.
 const MAX_CHECKS: u32 = 20;
 /// The longest that a standby can delay a task.
 pub(crate) const MAX_DELAY: Duration = CHECK_INTERVAL.saturating_mul(MAX_CHECKS);
-/// After a standby that was ended or not worth it, both workers are available for this long.
+/// While no worker stands by, the load is measured over this time.
 const PAUSE: Duration = Duration::from_millis(100);
-/// A standby is worth its checks if the workers go to sleep this often during a pause, or during the last standby.
+/// A standby begins only if the workers went to sleep this often during the last pause or standby. Below that, it saves too little.
 const MIN_SLEEPS: u64 = 60;
 
 /// Puts one of the two workers of `runtime` on standby whenever they often go to sleep. Run it on another runtime. It never ends.
@@ -55,6 +55,7 @@ fn stand_by() -> bool {
     let is_asleep = |worker| metrics.worker_park_unpark_count(worker) % 2 == 1;
     let mut busy_checks = 0;
     (0..MAX_CHECKS).all(|_| {
+        // This blocks the thread on purpose: a worker that awaits is idle, and tokio would wake it.
         thread::sleep(CHECK_INTERVAL);
         busy_checks = if (0..metrics.num_workers()).any(is_asleep) { 0 } else { busy_checks + 1 };
         busy_checks < BUSY_CHECKS
@@ -107,11 +108,16 @@ mod tests {
     #[test]
     fn a_task_wakes_only_one_worker() {
         assert!(succeeds(|runtime| {
-            let standby = runtime.spawn(async { stand_by() });
-            thread::sleep(CHECK_INTERVAL);
+            let (started, has_started) = mpsc::channel();
+            let standby = runtime.spawn(async move {
+                started.send(()).unwrap();
+                stand_by()
+            });
+            has_started.recv().unwrap();
             let before = sleeps(&runtime.metrics());
             for _ in 0..20 {
                 runtime.spawn(async {});
+                // Spaces the tasks out, so that each finds its worker asleep.
                 thread::sleep(CHECK_INTERVAL / 4);
             }
             (15..25).contains(&(sleeps(&runtime.metrics()) - before)) && standby.now_or_never().is_none()

@@ -64,8 +64,9 @@ const DIFFERENT: [(&str, &str); 33] = [
     (r"\d+ operations sealed by \d+ seals, \d+ not", "N operations sealed by N seals, N not"),
 ];
 
-/// How long a command may take, for `timeout`, and the exit code with which that says that it took longer.
+/// How long a command may take, in the notation of `timeout`.
 const COMMAND_TIMEOUT: &str = "3m";
+/// The exit code of `timeout` when the command took longer.
 const TIMED_OUT: i32 = 124;
 
 /// Has a shell read the exported variables of the last one, and save its own.

@@ -37,8 +37,9 @@ _PATTERN_OPTIONS = {re.IGNORECASE: "i", re.MULTILINE: "m", re.DOTALL: "s", re.VE
 _STORABLE = (
     "dict, list, tuple, str, int, float, bool, None, datetime, date, Decimal, UUID, Enum, a dataclass or a model"
 )
-# A marked string that is not a key, from its hyphen on: a pattern that begins with a literal is found much faster. A quote
-# after a backslash never begins a string, and no digit follows one that ends a string.
+# The end of a marked string that is not a key. The pattern begins at the escaped hyphen, since a literal is found much faster,
+# and looks back for the opening quote. A quote after a backslash never begins a string, and no digit follows one that ends a
+# string.
 _MARKED = re.compile(
     r'\\u002[dD](?:(?<=(?<!\\)"[0-9a-f]{4}.{6})|(?<=(?<!\\)"[0-9a-f]{8}.{6}))([0-9a-fTZ:.-]{5,27})"(?!\s*:)'
 )
@@ -260,4 +261,5 @@ def read_datetime(text: str) -> datetime:
     return datetime.fromisoformat(f"{day}T{time}.{fraction[:6]:0<6}{offset or '+00:00'}")
 
 
+# From Python 3.11 on, the faster `fromisoformat` reads what the clients write.
 _read_marked_datetime = datetime.fromisoformat if sys.version_info >= (3, 11) else read_datetime

@@ -112,8 +112,7 @@ class Records(Handle[M], Generic[M, T, W]):
         return value
 
     def _entry(self, record: Fields) -> Entry[T]:
-        table = self._table
-        return entry_of(record[table.key], table.read(record[table.value]), record["version"])
+        return entry_of(record[self._table.key], self._value(record), record["version"])
 
 
 class ListedRecords(Records[M, T, W]):

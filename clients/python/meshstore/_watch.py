@@ -33,7 +33,7 @@ class Change(Generic[T]):
     `current` is sent only to a watch with `current=True`.
     """
 
-    kind: Literal["put", "delete", "current", "clear", "reset"]
+    kind: _Kind
     revision: int
     key: str = ""
     value: T | None = None
